@@ -158,6 +158,12 @@ pub const SLICE_SAMPLE_PAGES: usize = 32;
 pub const PACE_CHECKS: u32 = 10;
 /// The part of the remaining time, or of the bound for archives, that a sample is planned to take. Both are estimates.
 pub const SAMPLE_HEADROOM: f64 = 0.7;
+/// The share of the bound for archives that no sample plans to use, because its last pages may take more than the earlier ones.
+pub const BOUND_RESERVE: f64 = 0.1;
+/// The share of that bound which a sample may use before it checks again whether the rest will fit.
+pub const BOUND_ROUND_SHARE: f64 = 0.125;
+/// The share of it from which on the real cost of pages counts for more than their estimate. A few pages can be unusual.
+pub const TELLING_BOUND_SHARE: f64 = 0.02;
 /// Parts of archives from which a sample is drawn: 4 MB, and 300 million spans. More are thinned while they are listed.
 pub const MAX_LISTED_PARTS: usize = 65_536;
 /// Traces with several fragments in one block that a scan lists, in 4 MB. With more it looks up each trace.
@@ -188,7 +194,7 @@ pub const SURVEY_CREDIT_BYTES: usize = 3 << 20;
 /// verifies a sample of the live traces instead.
 pub const MAX_SURVEY_FRAME_BYTES: u64 = 256 << 20;
 /// Spans of pages in which it looks for them, for each trace that it may examine: by default 8 million, about two seconds.
-/// Of more it reads a sample.
+/// If the range has more, it reads a sample of them.
 pub const SCANNED_SPANS_PER_EXAMINED: u64 = 4;
 /// Nanoseconds after its range in which it looks too. The few traces that last longer are verified one by one.
 pub const SURVEY_SCAN_MARGIN_NANOS: u64 = 30 * 1_000_000_000;
@@ -215,8 +221,11 @@ pub const VERIFIED_TOGETHER: usize = 256;
 pub const MAX_LISTED_TRACES: f64 = 50_000.0;
 /// Parts of archives that a survey reads: about 100,000 traces. If more may match, it reads an even sample of them.
 pub const SURVEYED_PARTS: usize = 256;
-/// Parts that it takes of each slice of the time, by their kinds: about those of one column.
-pub const SLICE_SURVEYED_PARTS: usize = 4;
+/// Traces that a survey may examine in the index for each such part. With a short timeout it reads fewer parts.
+pub const EXAMINED_PER_PART: u64 = 4_000;
+/// Failed candidates that it verifies in each part of a sample, and as many others. Finding the other parts of one takes ten
+/// times as long as reading its summary.
+pub const SAMPLED_PART_TRACES: usize = 64;
 /// Dropped traces that a search remembers from its walk over the journal's verdicts: about 1 MiB. If it needs more, it
 /// walks again.
 pub const MAX_DROPPED_PLACES: usize = 8_192;
@@ -239,6 +248,8 @@ pub const MAX_LISTED_COLD_BYTES: u64 = 64 << 20;
 pub const COUNTED_TOGETHER: usize = 2_048;
 /// Percent of the time of a search or a list after which it scans no more. The rest is for what it has found by then.
 pub const SCAN_TIME_PERCENT: u32 = 75;
+/// Percent of its time and of its bound in which a search for the slowest reads the parts with the longest traces first.
+pub const BY_DURATION_PERCENT: u32 = 15;
 /// Counts of all cells in one survey, if hours move meanwhile. A move takes seconds for each block.
 pub const COUNT_ATTEMPTS: u32 = 3;
 /// Blocks whose files a query for series keeps open: eight days. It opens older ones for each read, since a node opens 256.

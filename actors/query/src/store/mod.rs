@@ -11,6 +11,7 @@
 //! `live`, `blocks` and `archives` are the tiers under them. Loading is asynchronous and pays credit; everything else
 //! blocks, and runs in the steps of a [`Task`]. Whatever a reader leaves out, it notes in the store.
 
+mod allowance;
 mod archives;
 mod blocks;
 mod candidates;
@@ -21,6 +22,7 @@ mod live;
 mod names;
 mod older_keeps;
 mod port;
+mod sample;
 mod scan;
 mod split;
 mod task;
@@ -45,8 +47,8 @@ use crate::plan::{Cells, NodePart};
 
 pub(crate) use self::archives::parts::Loaded;
 pub(crate) use self::blocks::summaries::judge_summary;
-pub(crate) use self::candidates::archived::SampledCandidates;
 pub(crate) use self::candidates::planned::PlannedSearch;
+pub(crate) use self::candidates::sampled::SampledCandidates;
 pub(crate) use self::candidates::{Candidate, Candidates, Origin};
 pub(crate) use self::census::TraceSink;
 pub(crate) use self::divided::{LatestStarts, WantedDivided};

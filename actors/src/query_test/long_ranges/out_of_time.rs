@@ -6,11 +6,13 @@ use std::time::Duration;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
 use spandrel_model::ids::TraceId;
-use spandrel_model::tenancy::{Author, Consent};
+use spandrel_model::search::SearchOrder;
+use spandrel_query::NEXT_PAGE_GOES_ON;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{of_service, text};
 use tokio::time::Instant;
 
+use super::set_bound;
 use crate::query_test::cluster::support::cold::{move_now, turn_on};
 use crate::query_test::cluster::support::members::{Cluster, stop_all};
 use crate::query_test::cluster::support::{HOUR, Sent, TestNode, pass, span};
@@ -75,12 +77,21 @@ impl SlowNodes {
 
     /// Follows the cursors. Each call must move on, and lack only what comes after its cursor.
     async fn search(&self, word: &str) -> Searched {
-        let mut request = search_for(&format!(r#"{{ span.shop.note =~ ".*{word}.*" }}"#), 100);
-        request.timeout_ms = TIMEOUT_MS;
-        let mut searched = Searched::default();
+        self.search_by(word, SearchOrder::Newest).await
+    }
+
+    /// For the slowest, it then searches the older times that the receipts have named.
+    async fn search_by(&self, word: &str, order: SearchOrder) -> Searched {
+        let mut request = search_for(&format!(r#"{{ span.shop.note =~ ".*{word}.*" }}"#), 200);
+        (request.timeout_ms, request.order) = (TIMEOUT_MS, order);
+        let (mut searched, mut older) = (Searched::default(), None);
         loop {
             *self.stalled_until.lock() = Instant::now() + STALL;
             let node = &self.nodes[usize::from(searched.calls) % self.nodes.len()];
+            // The cache cannot hold what a real bound allows.
+            if order == SearchOrder::Slowest {
+                node.node.shared.cold.pieces.clear();
+            }
             let answer = node.node.query().search(request.clone()).await.unwrap();
             searched
                 .ids
@@ -89,7 +100,23 @@ impl SlowNodes {
             searched.spans += answer.receipt.inspected_spans;
             let rest_before = answer.next.map(|next| next.rank + 1);
             for part in &answer.receipt.missing {
-                assert!(Some(part.to.0) <= rest_before, "{answer:?} {searched:?}");
+                let is_left = match order {
+                    SearchOrder::Newest => Some(part.to.0) <= rest_before,
+                    SearchOrder::Slowest if part.reason.ends_with(NEXT_PAGE_GOES_ON) => {
+                        answer.next.is_some()
+                    }
+                    SearchOrder::Slowest => {
+                        older = older.max(Some(part.to));
+                        part.to < request.filter.to
+                    }
+                };
+                assert!(is_left, "{answer:?} {searched:?}");
+            }
+            if answer.next.is_none()
+                && let Some(to) = older.take()
+            {
+                (request.filter.to, request.cursor) = (to, None);
+                continue;
             }
             if answer.next.is_none() {
                 searched.ids.sort_unstable();
@@ -142,6 +169,10 @@ async fn check_all_tiers(nodes: u64) {
     slow.nodes[0].send(&tenant(), &[live]).await;
     expected.sort_unstable();
 
+    // An answer can have traces of the times that it names as missing.
+    let mut slowest = slow.search_by("zebra", SearchOrder::Slowest).await;
+    slowest.ids.dedup();
+    assert_eq!(slowest.ids, expected);
     for (word, ids) in [("zebra", expected), ("okapi", Vec::new())] {
         let searched = slow.search(word).await;
         assert_eq!(searched.ids, ids);
@@ -253,22 +284,49 @@ async fn a_span_from_the_far_future_is_found_at_the_time_of_its_arrival() {
 
 #[tokio::test(start_paused = true)]
 async fn a_search_goes_on_beyond_the_bound_for_archives() {
+    // A value run names the only page of each archive, or so many that their summaries lead the search.
+    check_bound_for_archives(60, true).await;
+    check_bound_for_archives(120, false).await;
+}
+
+async fn check_bound_for_archives(pages: u8, is_hourly: bool) {
     let slow = SlowNodes::start(1).await;
     let node = &slow.nodes[0];
     turn_on(&node.node).await;
-    // Each archive takes two requests.
-    for trace in 1..=60 {
-        node.send(&tenant(), &[zebra(span(trace, 1, 0))]).await;
+    // Each page takes two requests.
+    for trace in 1..=pages {
+        let now = node.clock.now().0;
+        let span = Span {
+            trace_id: id(trace).0.to_vec(),
+            span_id: vec![1; 8],
+            start_time_unix_nano: now,
+            end_time_unix_nano: now + 1 + u64::from(trace) * 37 % 127,
+            attributes: vec![text("shop.note", "a zebra")],
+            ..Span::default()
+        };
+        // Each page also has a trace that is shorter than any cursor.
+        let short = Span {
+            trace_id: id(pages + trace).0.to_vec(),
+            end_time_unix_nano: now,
+            attributes: vec![text("shop.note", "plain")],
+            ..span.clone()
+        };
+        send(node, &tenant(), vec![of_service("shop", [span, short])]).await;
         settle(&[node]).await;
-        next_hour(node).await;
+        if is_hourly {
+            next_hour(node).await;
+        }
     }
     move_now(&node.node).await;
-    let limit = [("cold_requests".to_owned(), "100".to_owned())];
-    let (tenants, author, tenant) = (node.node.tenants(), Author::default(), tenant());
-    let set = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Change);
-    set.await.unwrap();
-    let searched = slow.search("zebra").await;
-    assert_eq!(searched.ids, Vec::from_iter((1..=60).map(id)));
-    assert_eq!(searched.calls, 2);
+    set_bound(node, "cold_requests", 100).await;
+    for (order, most_calls) in [(SearchOrder::Newest, 2), (SearchOrder::Slowest, 4)] {
+        let mut searched = slow.search_by("zebra", order).await;
+        if order == SearchOrder::Slowest {
+            searched.ids.dedup();
+        }
+        assert_eq!(searched.ids, Vec::from_iter((1..=pages).map(id)));
+        assert!(searched.calls <= most_calls, "{searched:?}");
+        assert!(searched.calls > 1, "{order:?} {pages}");
+    }
     slow.stop().await;
 }

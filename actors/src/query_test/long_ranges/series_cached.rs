@@ -108,7 +108,7 @@ async fn only_the_steps_with_new_or_late_spans_are_read_again() {
     settle(&[&node]).await;
     assert_eq!(refresh(&node, 1).await, (vec![10.0, 10.0, 2.0, 0.0], 2));
     send_raw(&node, [at(1, 2, 11)]).await;
-    assert_eq!(refresh(&node, 1).await.0, [11.0, 10.0, 2.0, 0.0]);
+    assert_eq!(refresh(&node, 1).await, (vec![11.0, 10.0, 2.0, 0.0], 11));
     settle(&[&node]).await;
     assert_eq!(refresh(&node, 1).await, (vec![11.0, 10.0, 2.0, 0.0], 11));
 

@@ -14,16 +14,16 @@ use spandrel_model::ports::Query;
 use spandrel_model::query::Value;
 use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
 use spandrel_model::settings::VERSION_0_2;
-use spandrel_model::tenancy::{Author, Consent};
 use spandrel_runtime::BlockingMode;
 use spandrel_test_spans::{int, text};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::set_bound;
 use super::survey_sampled::check_surveys;
 use crate::query_test::cluster::support::TestNode;
 use crate::query_test::cluster::support::cold::move_now;
 use crate::query_test::cluster::support::members::{Cluster, move_shards, stop_all};
-use crate::query_test::cluster::{ALONE, TestCluster, tenant, uncached};
+use crate::query_test::cluster::{ALONE, TestCluster, uncached};
 use crate::query_test::cold::settle;
 use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
 use crate::query_test::series_cold::one_node;
@@ -140,12 +140,7 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
     // Here only the bound calls for a sample. Sizes need whole pages.
     let sized = "{ span:size > 1 } | count_over_time()";
     let forbidden = format!("{sized} with(sample=false)");
-    let limit = [("cold_bytes".to_owned(), "2000000".to_owned())];
-    let (tenants, author, tenant) = (node.node.tenants(), Author::default(), tenant());
-    tenants
-        .set_limits(&author, &tenant, &limit, &[], Consent::Change)
-        .await
-        .unwrap();
+    set_bound(&node, "cold_bytes", 2_000_000).await;
     assert_estimates(
         &complete(&*uncached(&node), request(sized, 1_000)).await,
         10,
@@ -156,6 +151,19 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
         .await
         .unwrap();
     assert!(!cut.is_estimate && cut.receipt.missing[0].reason.contains("cold_bytes"));
+    // These bounds are about the pages from which a scan learns its pace. The whole traces of a page lie in three.
+    for (filter, spans_of_trace, bytes) in [
+        ("{} > {}", 9, 1_500_000),
+        (r#"{ span.noise =~ ".+" }"#, 10, 1_000_000),
+    ] {
+        set_bound(&node, "cold_bytes", bytes).await;
+        let asked = request(&format!("{filter} | count_over_time()"), 1_000);
+        assert_estimates(
+            &complete(&*uncached(&node), asked).await,
+            spans_of_trace,
+            0.8,
+        );
+    }
     assert_eq!(node.node.shared.scans.pool.used(), 0);
     node.node.stop().await;
 }

@@ -23,7 +23,7 @@ use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
-    Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
+    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::settings::VERSION_0_2;
@@ -132,10 +132,22 @@ impl ClusterQuery for SearchRound {
             replies.iter().map(|reply| reply.value.reached),
             self.request.cursor,
         );
-        Some(Self {
+        let mut round = Self {
             ahead: (places, reached),
             ..self.clone()
-        })
+        };
+        // The times that a node has left out are searched again, so each of these searches would read their archives.
+        let filter = &mut round.request.filter;
+        for part in replies.iter().flat_map(|reply| &reply.receipt.missing) {
+            if self.request.order == SearchOrder::Slowest
+                && part.reason == Gap::Time.to_string()
+                && part.from <= filter.from
+                && part.to < filter.to
+            {
+                filter.from = filter.from.max(part.to);
+            }
+        }
+        Some(round)
     }
 }
 
@@ -234,14 +246,12 @@ impl Coordinator {
                 )
             }),
         );
-        // The gaps that the next page covers must not hide those of this one.
-        let rest = progress
-            .next
-            .filter(|_| request.order == SearchOrder::Newest);
-        let rest_before = rest.map(|next| unread_times(&request, Some(next)).1);
-        let later = Vec::from_iter(receipt.missing.extract_if(.., |part| {
-            Some(part.to) <= rest_before || part.reason.ends_with(NEXT_PAGE_GOES_ON)
-        }));
+        // The gaps that a further request covers must not hide those of this one.
+        let later = Vec::from_iter(
+            receipt
+                .missing
+                .extract_if(.., |part| is_left_for_later(part, &request, progress.next)),
+        );
         continued.conclude(&mut receipt);
         receipt.missing.extend(later);
         whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
@@ -257,6 +267,16 @@ impl Coordinator {
 pub(crate) fn unread_times(request: &SearchRequest, last: Option<Cursor>) -> Times {
     let (filter, latest) = (&request.filter, request.order.latest_start(last));
     (filter.from, latest.max(filter.from).plus(1).min(filter.to))
+}
+
+/// Whether a client reads a missing part by going on: with the cursor, or for the slowest also with an earlier end.
+fn is_left_for_later(part: &MissingPart, request: &SearchRequest, next: Option<Cursor>) -> bool {
+    match request.order {
+        SearchOrder::Newest => next.is_some() && part.to <= unread_times(request, next).1,
+        SearchOrder::Slowest => {
+            part.to < request.filter.to || part.reason.ends_with(NEXT_PAGE_GOES_ON)
+        }
+    }
 }
 
 /// A running search.
@@ -329,6 +349,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use spandrel_model::ids::NodeId;
+    use spandrel_model::search::SearchFilter;
 
     use super::*;
 
@@ -385,6 +406,32 @@ mod tests {
         assert!(add(&mut progress, reply(&[9], reached, true)));
         assert!(!add(&mut progress, reply(&[], reached, false)));
         assert_eq!(progress.next, Some(cursor(9)));
+    }
+
+    #[test]
+    fn the_older_times_of_a_search_for_the_slowest_hide_no_other_gap() {
+        let request = SearchRequest {
+            tenant: TenantId::default(),
+            filter: SearchFilter {
+                to: UnixNanos(99),
+                ..SearchFilter::default()
+            },
+            limit: 1,
+            order: SearchOrder::Slowest,
+            cursor: None,
+            include_dropped: false,
+            spans_per_set: 0,
+            timeout_ms: 1,
+        };
+        let is_left = |to, gap: Gap| {
+            is_left_for_later(
+                &missing_part(NodeId(1), (UnixNanos(0), UnixNanos(to)), gap),
+                &request,
+                None,
+            )
+        };
+        assert!(is_left(50, Gap::Time) && is_left(99, Gap::Time.of_stop(request.order, true)));
+        assert!(!is_left(99, Gap::Time));
     }
 
     #[test]

@@ -52,6 +52,8 @@ struct Page {
     cut: Option<Cursor>,
     /// All candidates up to here are verified.
     passed: Option<Cursor>,
+    /// The bound of the batch that is being verified. A candidate beyond it says nothing about the places between.
+    bound: Option<Cursor>,
     verified: usize,
     details: DetailBudget,
 }
@@ -73,6 +75,7 @@ pub(crate) async fn fill_page(
             },
             cut: None,
             passed: request.cursor,
+            bound: None,
             verified: 0,
             details: DetailBudget::new(&store.shared, round.detail_bytes),
         },
@@ -127,6 +130,7 @@ async fn verify_in_order(task: &Task<Page>, request: &Arc<PlannedSearch>) -> Res
             (page.room(), page.end())
         };
         let batch = candidates.next(room, end).await?;
+        task.state().bound = batch.bound;
         if !verify(task, request, batch.candidates).await? {
             return Ok(false);
         }
@@ -183,6 +187,6 @@ impl Results for Page {
                 self.cut = self.cut.into_iter().chain([place.previous()]).min();
             }
         }
-        self.pass(candidate)
+        self.pass(self.bound.map_or(candidate, |bound| bound.min(candidate)))
     }
 }

@@ -126,7 +126,7 @@ impl Verification {
                 Origin::Recent(only) if one.located.pages() <= 1 => {
                     one.summary = Some(Arc::clone(only).into())
                 }
-                Origin::Recent(_) | Origin::Stored { .. } => unread.push(one),
+                Origin::Recent(_) | Origin::Stored { .. } | Origin::Sampled(_) => unread.push(one),
             }
         }
         let summaries = store.summaries(

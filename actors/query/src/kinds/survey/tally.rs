@@ -1,7 +1,7 @@
 //! A survey of one store. What its census cannot decide is verified like the candidates of a search; a sample of it, if it
 //! is much.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
@@ -59,7 +59,10 @@ pub(crate) async fn count_in(
             store.note(Gap::Time);
         }
     }
-    store.tolerate(verify_sample(&task, &request, judged).await, &store.starts)?;
+    store.tolerate(
+        verify_sample(&task, &request, (asked, judged)).await,
+        &store.starts,
+    )?;
     Ok(task.into_state()?.survey)
 }
 
@@ -93,23 +96,33 @@ async fn verify_side(
 async fn verify_sample(
     task: &Task<Tally>,
     request: &Arc<PlannedSearch>,
-    judged: &BTreeSet<TraceId>,
+    (asked, judged): (&SurveyRequest, &BTreeSet<TraceId>),
 ) -> Result<(), Fault> {
-    let Some(mut sample) = SampledCandidates::new(&task.store, request).await? else {
+    let Some(mut sample) = SampledCandidates::new(&task.store, request, asked).await? else {
         return Ok(());
     };
-    while let Some((mut group, weight)) = sample.next().await? {
-        group.retain(|one| !judged.contains(&one.key.trace_id));
-        verify(task, request, group).await?;
-        let Tally {
-            survey, matching, ..
-        } = &mut *task.state();
-        // The skipped parts may have matches even if this one has none.
-        survey.is_approximate |= weight > 1.0;
-        matching
-            .drain(..)
-            .for_each(|found| survey.add(&SurveyedTrace::from(&found), weight));
+    while let Some(mut group) = sample.next().await? {
+        group.retain(|(one, _)| !judged.contains(&one.key.trace_id));
+        let weights = BTreeMap::from_iter(
+            group
+                .iter()
+                .map(|(one, weight)| (one.key.trace_id, *weight)),
+        );
+        verify(
+            task,
+            request,
+            group.into_iter().map(|(one, _)| one).collect(),
+        )
+        .await?;
+        let tally = &mut *task.state();
+        for found in tally.matching.drain(..) {
+            tally
+                .survey
+                .add(&SurveyedTrace::from(&found), weights[&found.trace_id]);
+        }
     }
+    // The skipped parts may have matches even if the others have none.
+    task.state().survey.is_approximate |= sample.is_sample;
     Ok(())
 }
 

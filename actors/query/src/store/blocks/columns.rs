@@ -131,7 +131,9 @@ impl ColumnScan {
         }
         // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
         // The receipt names the starts that are left, so that a client can go on with them.
-        if let (Some(Cursor::FIRST), Some(latest)) = (self.bound(), self.pages.latest_start()) {
+        if let (Some(Cursor::FIRST), Some(latest)) = (self.bound(), self.pages.latest_start())
+            && latest < request.latest_start()
+        {
             self.pages.skip_rest();
             self.is_abandoned = true;
             store.note_in(Gap::Time, &(*store.starts.start()..=latest), None);

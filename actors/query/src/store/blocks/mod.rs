@@ -8,7 +8,8 @@ pub(crate) mod summaries;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
+use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::predicate::Predicate;
 use spandrel_model::summary::TraceSummary;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockSnapshot, FragmentLocation, ListedPage};
@@ -130,6 +131,14 @@ impl Store {
             .zip(fragments)
             .map(|(summary, fragments)| Ok((summary?, fragments)))
             .collect()
+    }
+
+    /// Whether some of these starts lie so far after their hour that summaries may have the time of the arrival instead.
+    pub(crate) fn is_far_ahead(&self, bucket: Bucket, starts: &Starts) -> bool {
+        *starts.end()
+            > bucket
+                .start(self.port.bucket_nanos())
+                .plus(MAX_TIME_AHEAD_NANOS)
     }
 
     /// A snapshot without blocks.

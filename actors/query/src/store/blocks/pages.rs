@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Bucket, UnixNanos};
-use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::predicate::Predicate;
 use spandrel_storage::block::find_fragments;
 use spandrel_storage::block::{BlockInfo, BlockSnapshot, FoundFragment, ListedPage};
@@ -84,11 +83,7 @@ impl PageWalk {
 
     /// Returns whether a block or a page with these starts is skipped, and notes that.
     fn skip(&mut self, store: &Store, bucket: Bucket, starts: &Starts) -> bool {
-        // For a span that starts further ahead, the summary may have the time of its arrival.
-        let plausible = bucket
-            .start(store.port.bucket_nanos())
-            .plus(MAX_TIME_AHEAD_NANOS);
-        let is_skipped = *starts.start() > self.latest && *starts.end() <= plausible;
+        let is_skipped = *starts.start() > self.latest && !store.is_far_ahead(bucket, starts);
         if is_skipped {
             self.note_unread(bucket, *starts.start());
         }

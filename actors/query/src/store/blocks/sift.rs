@@ -16,7 +16,7 @@ pub(crate) fn sift(store: &Store, request: &PlannedSearch, candidates: &mut Vec<
         _ if one.exact => None,
         Origin::Stored { shard, .. } => Some((*shard, one.key.trace_id)),
         Origin::Recent(summary) => Some((summary.shard, summary.trace_id)),
-        Origin::Live(_) | Origin::Unverified(_) => None,
+        Origin::Sampled(_) | Origin::Live(_) | Origin::Unverified(_) => None,
     };
     let traces = Vec::from_iter(candidates.iter().filter_map(in_block));
     let fragments = store

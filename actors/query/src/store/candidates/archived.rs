@@ -1,39 +1,49 @@
 //! Candidates from archives, which have no search index. Hours are listed, their archives are opened by the value runs, and
 //! the remaining parts are scanned, each from the first place that it can have and only when the search gets there.
+//!
+//! A search for the slowest cannot be continued in that order, because each part has traces of all durations. So unless it
+//! ends soon, it turns to the order of time. It then verifies candidates at once, skips the parts that cannot beat its results,
+//! and names the older times as missing before its time or its bound ends.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, Lsn, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
-use spandrel_model::search::Cursor;
+use spandrel_model::search::{Cursor, SearchOrder};
+use tokio::time::Instant;
 
-use super::parts::{PartFilter, Unscanned};
+use super::parts::{PartFilter, PartOrder, Unscanned};
 use super::planned::PlannedSearch;
-use super::{Batch, Candidate, Origin};
+use super::{Batch, Candidate};
 use crate::coverage::{Fault, Gap};
 use crate::limits::{
-    COLD_REQUESTS_AT_ONCE, FIRST_OPENED_ARCHIVES, LISTED_BUCKETS, MAX_OPENED_ARCHIVES,
-    MAX_SCANNED_PARTS, PLANNED_ITEM_BYTES, SURVEY_CREDIT_BYTES, SURVEYED_PARTS, VERIFIED_TOGETHER,
+    BOUND_ROUND_SHARE, BY_DURATION_PERCENT, COLD_REQUESTS_AT_ONCE, FIRST_OPENED_ARCHIVES,
+    LISTED_BUCKETS, MAX_OPENED_ARCHIVES, MAX_SCANNED_PARTS, PLANNED_ITEM_BYTES, SCAN_TIME_PERCENT,
+    SURVEY_CREDIT_BYTES,
 };
 use crate::paid::Paid;
 use crate::store::Store;
+use crate::store::allowance::fitting;
 use crate::store::archives::ListedArchive;
-use crate::store::archives::parts::{Loaded, Piece, PlaceKey};
-use crate::store::scan::one_in;
+use crate::store::archives::parts::{Loaded, Piece};
+
+/// Tells whether a place can still be on the page.
+type IsWanted<'a> = &'a (dyn Fn(&Cursor) -> bool + Sync);
 
 /// Invariant: each matching trace was nominated, is `ready`, comes no earlier than something that is unlisted, unopened or
 /// unscanned, or is noted as left out.
 pub(crate) struct ArchivedCandidates {
     store: Arc<Store>,
-    filter: Arc<PartFilter>,
+    pub(super) filter: Arc<PartFilter>,
     /// The buckets whose archives are not listed yet. The newest come first.
     unlisted: Range<Bucket>,
     /// Archives by their latest start that matters.
     unopened: BTreeMap<(UnixNanos, u128), ListedArchive>,
     /// Parts by the highest rank that their traces can have.
-    unscanned: BTreeMap<(u64, PlaceKey), Unscanned>,
+    unscanned: BTreeMap<PartOrder, Unscanned>,
     ready: BTreeSet<Cursor>,
     seen: BTreeSet<TraceId>,
     /// The number of archives and of parts that the next step takes. They grow, so a page that is soon full costs few
@@ -41,6 +51,8 @@ pub(crate) struct ArchivedCandidates {
     widths: (usize, usize),
     /// Why nothing more is read. The cache may still have the parts of the candidates that are ready.
     stopped: Option<Gap>,
+    /// A search for the slowest has turned to the order of time.
+    is_by_time: bool,
     paid: Paid,
 }
 
@@ -59,6 +71,7 @@ impl ArchivedCandidates {
             seen: BTreeSet::new(),
             widths: (FIRST_OPENED_ARCHIVES, 1),
             stopped: None,
+            is_by_time: false,
             paid: Paid::new(&store.shared.pool),
         };
         if let Some(ids) = &request.plan.ids {
@@ -94,9 +107,14 @@ impl ArchivedCandidates {
 
     pub(crate) async fn next(&mut self, room: usize, end: Option<Cursor>) -> Result<Batch, Fault> {
         let is_wanted = |place: &Cursor| end.is_none_or(|end| *place <= end);
-        if let Some(next) = self
-            .first_place()
-            .filter(|next| is_wanted(next) && !self.ready.contains(next))
+        self.is_by_time = self.filter.request.order == SearchOrder::Slowest
+            && self.unlisted.is_empty()
+            && self.has_used(BY_DURATION_PERCENT).is_some();
+        if let Some(gap) = self.has_used(SCAN_TIME_PERCENT).filter(|_| self.is_by_time) {
+            self.leave_older_times(gap, &is_wanted);
+        }
+        if let Some(next) = self.first_place().filter(is_wanted)
+            && self.first_ready().filter(is_wanted).is_none()
         {
             self.stopped.clone().map_or(Ok(()), Err)?;
             let items =
@@ -107,29 +125,108 @@ impl ArchivedCandidates {
                 .ok_or(Gap::Memory)?;
             match self.unread() {
                 [unlisted, ..] if unlisted == Some(next) => self.list().await?,
+                _ if self.is_by_time
+                    && self.latest_unscanned(&is_wanted) >= self.latest_unopened() =>
+                {
+                    self.scan(&is_wanted).await?
+                }
                 [_, unopened, _] if unopened == Some(next) => self.open(&is_wanted).await?,
                 _ => self.scan(&is_wanted).await?,
             }
         }
         let mut candidates = Vec::new();
         while candidates.len() < room
-            && let Some(key) = self.first_place().filter(is_wanted)
+            && let Some(key) = self.first_ready().filter(is_wanted)
             && self.ready.remove(&key)
         {
-            let origin = Origin::Stored {
-                shard: self.store.shard(key.trace_id),
-                fragment: Lsn(0),
-            };
-            candidates.extend(self.seen.insert(key.trace_id).then_some(Candidate {
-                key,
-                origin,
-                exact: false,
-            }));
+            candidates.extend(
+                self.seen
+                    .insert(key.trace_id)
+                    .then(|| Candidate::archived(&self.store, key)),
+            );
         }
         Ok(Batch {
             candidates,
             bound: self.first_place().map(Cursor::previous),
         })
+    }
+
+    /// The next candidate, unless it must wait for something unread that may come before it.
+    fn first_ready(&self) -> Option<Cursor> {
+        self.ready
+            .first()
+            .copied()
+            .filter(|first| self.is_by_time || Some(*first) == self.first_place())
+    }
+
+    /// The gap that is near, if so much of the time or of the bound is used.
+    fn has_used(&self, percent: u32) -> Option<Gap> {
+        match () {
+            () if Instant::now() >= self.store.after_percent(percent) => Some(Gap::ArchiveTime),
+            () if self.store.bound_left() * 100.0 < f64::from(100 - percent) => {
+                Some(Gap::ArchiveBound)
+            }
+            () => None,
+        }
+    }
+
+    /// The unscanned parts that may have wanted places, the highest rank first.
+    fn wanted_parts(&self, is_wanted: IsWanted<'_>) -> impl Iterator<Item = PartOrder> {
+        let keys = self.unscanned.keys().rev().copied();
+        keys.take_while(move |at| {
+            is_wanted(&Cursor {
+                rank: at.0,
+                ..Cursor::FIRST
+            })
+        })
+    }
+
+    fn latest_unscanned(&self, is_wanted: IsWanted<'_>) -> Option<UnixNanos> {
+        self.wanted_parts(is_wanted).map(|at| at.1).max()
+    }
+
+    fn latest_unopened(&self) -> Option<UnixNanos> {
+        self.unopened.keys().next_back().map(|at| at.0)
+    }
+
+    /// Gives up all that is left to read, provided that a search for it has a shorter range than this one.
+    fn leave_older_times(&mut self, gap: Gap, is_wanted: IsWanted<'_>) {
+        let (from, last) = self.store.starts.clone().into_inner();
+        let latest = self.latest_unopened().max(self.latest_unscanned(is_wanted));
+        if let Some(latest) = latest.filter(|latest| (from..last).contains(latest)) {
+            self.store.note_in(gap, &(from..=latest), None);
+            self.unopened.clear();
+            self.unscanned.retain(|at, _| at.1 > latest);
+        }
+    }
+
+    /// How many of some reads a step takes. A search for the slowest must notice in time that its bound is near.
+    fn step_width(&self, shares: impl Iterator<Item = f64>, width: usize) -> usize {
+        match self.filter.request.order {
+            SearchOrder::Newest => width,
+            SearchOrder::Slowest => fitting(shares.take(width), BOUND_ROUND_SHARE),
+        }
+    }
+
+    /// Lists all archives, for a reader that scans their parts itself. Returns the candidates that no part nominates.
+    pub(super) async fn list_all(&mut self) -> Result<BTreeSet<Cursor>, Fault> {
+        while !self.unlisted.is_empty() {
+            self.list().await?;
+        }
+        self.widths.0 = MAX_OPENED_ARCHIVES;
+        Ok(std::mem::take(&mut self.ready))
+    }
+
+    /// The number of listed archives that are not opened yet.
+    pub(super) fn archives_left(&self) -> usize {
+        self.unopened.len()
+    }
+
+    /// Opens the newest of them, and returns their parts, the oldest first.
+    pub(super) async fn take_parts(&mut self) -> Result<Vec<Unscanned>, Fault> {
+        self.stopped.clone().map_or(Ok(()), Err)?;
+        self.open(&|_| true).await?;
+        Ok(std::mem::take(&mut self.unscanned).into_values().collect())
     }
 
     /// The first places that the unlisted hours, the unopened archives and the unscanned parts can have.
@@ -142,10 +239,7 @@ impl ArchivedCandidates {
             .plus(MAX_TIME_AHEAD_NANOS);
         [
             (!self.unlisted.is_empty()).then(|| order.before(latest)),
-            self.unopened
-                .keys()
-                .next_back()
-                .map(|at| order.before(at.0)),
+            self.latest_unopened().map(|latest| order.before(latest)),
             self.unscanned.keys().next_back().map(|at| Cursor {
                 rank: at.0,
                 ..Cursor::FIRST
@@ -208,10 +302,13 @@ impl ArchivedCandidates {
     }
 
     /// Opens the newest archives.
-    async fn open(&mut self, is_wanted: &(dyn Fn(&Cursor) -> bool + Sync)) -> Result<(), Fault> {
+    async fn open(&mut self, is_wanted: IsWanted<'_>) -> Result<(), Fault> {
         let (filter, mut taken) = (Arc::clone(&self.filter), (Vec::new(), Vec::new()));
         let fitting = self.store.opened_together(self.unopened.values().rev());
-        let width = self.widths.0.min(fitting);
+        let width = self.step_width(
+            std::iter::repeat(self.store.share_of(1, 0)),
+            self.widths.0.min(fitting),
+        );
         while taken.0.len() < width && self.unread()[1].as_ref().is_some_and(is_wanted) {
             taken.extend(self.unopened.pop_last());
         }
@@ -238,12 +335,31 @@ impl ArchivedCandidates {
         Ok(())
     }
 
-    /// Scans the first parts: their summaries, and the pages of those where these cannot tell.
-    async fn scan(&mut self, is_wanted: &(dyn Fn(&Cursor) -> bool + Sync)) -> Result<(), Fault> {
-        let (mut parts, mut most) = (Vec::new(), MAX_SCANNED_PARTS);
-        while parts.len() < self.widths.1 && self.unread()[2].as_ref().is_some_and(is_wanted) {
-            parts.extend(self.unscanned.pop_last().map(|(_, part)| part));
+    /// Takes the parts for one step.
+    fn next_parts(&mut self, is_wanted: IsWanted<'_>) -> Vec<Unscanned> {
+        let considered = if self.is_by_time {
+            usize::MAX
+        } else {
+            self.widths.1
+        };
+        let mut keys = Vec::from_iter(self.wanted_parts(is_wanted).take(considered));
+        if self.is_by_time {
+            keys.sort_unstable_by_key(|at| Reverse((at.1, at.2)));
         }
+        let places = keys.iter().map(|at| &self.unscanned[at].place);
+        let shares = places.map(|place| {
+            self.store
+                .share_of_part(place, 2, place.facts().page_bytes())
+        });
+        keys.truncate(self.step_width(shares, self.widths.1));
+        keys.iter()
+            .filter_map(|at| self.unscanned.remove(at))
+            .collect()
+    }
+
+    /// Scans the first parts: their summaries, and the pages of those where these cannot tell.
+    async fn scan(&mut self, is_wanted: IsWanted<'_>) -> Result<(), Fault> {
+        let (mut parts, mut most) = (self.next_parts(is_wanted), MAX_SCANNED_PARTS);
         for piece in [Piece::Summaries, Piece::Page] {
             let (mut loaded, filter) = (Loaded::default(), Arc::clone(&self.filter));
             loaded
@@ -281,75 +397,5 @@ impl ArchivedCandidates {
         }
         self.widths.1 = (self.widths.1 * 2).min(most);
         Ok(())
-    }
-}
-
-/// The candidates of an even sample of the data that has no index, for counts.
-pub(crate) struct SampledCandidates {
-    search: ArchivedCandidates,
-    /// The archives after those that are being read. Few are open at a time, because their heads are large.
-    later: BTreeMap<(UnixNanos, u128), ListedArchive>,
-    parts_left: usize,
-    weight: f64,
-}
-
-impl SampledCandidates {
-    /// `None` if a census lists all traces of the store.
-    pub(crate) async fn new(
-        store: &Arc<Store>,
-        request: &Arc<PlannedSearch>,
-    ) -> Result<Option<Self>, Fault> {
-        if store.is_local() {
-            return Ok(None);
-        }
-        let mut search = ArchivedCandidates::start(store, request).await?;
-        while !search.unlisted.is_empty() {
-            search.list().await?;
-        }
-        search.widths.0 = MAX_OPENED_ARCHIVES;
-        Ok(Some(Self {
-            later: std::mem::take(&mut search.unopened),
-            search,
-            parts_left: SURVEYED_PARTS,
-            weight: 1.0,
-        }))
-    }
-
-    /// Further candidates, and the number of traces that each stands for.
-    pub(crate) async fn next(&mut self) -> Result<Option<(Vec<Candidate>, f64)>, Fault> {
-        let (search, archives) = (&mut self.search, self.later.len());
-        if search.first_place().is_none() {
-            if archives == 0 {
-                return Ok(None);
-            }
-            search.stopped.clone().map_or(Ok(()), Err)?;
-            search.unopened = std::mem::take(&mut self.later);
-            search.open(&|_| true).await?;
-            self.later = std::mem::take(&mut search.unopened);
-            let spans = |parts: &BTreeMap<_, Unscanned>| {
-                parts
-                    .values()
-                    .map(|one| f64::from(one.place.facts().spans))
-                    .sum::<f64>()
-                    .max(1.0)
-            };
-            let most = (self.parts_left * (archives - self.later.len()) / archives).max(1);
-            let (all, stride) = (
-                spans(&search.unscanned),
-                search.unscanned.len().div_ceil(most).max(1),
-            );
-            let parts = Vec::from_iter(std::mem::take(&mut search.unscanned));
-            search
-                .unscanned
-                .extend(one_in(stride, archives, parts, |(_, one)| {
-                    &one.place.facts().span_starts
-                }));
-            self.weight = all / spans(&search.unscanned);
-            self.parts_left = self.parts_left.saturating_sub(search.unscanned.len());
-        }
-        Ok(Some((
-            search.next(VERIFIED_TOGETHER, None).await?.candidates,
-            self.weight,
-        )))
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod archived;
 pub(crate) mod local;
 pub(crate) mod parts;
 pub(crate) mod planned;
+pub(crate) mod sampled;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use self::local::LocalCandidates;
 use self::planned::PlannedSearch;
 use super::Store;
 use super::task::Task;
+use super::traces::Located;
 use crate::coverage::Fault;
 use crate::limits::{SEARCH_GROUP, VERIFIED_TOGETHER};
 
@@ -45,6 +47,8 @@ pub(crate) enum Origin {
     Recent(Arc<TraceSummary>),
     /// The index, or a scan of pages or their summaries.
     Stored { shard: ShardId, fragment: Lsn },
+    /// A sample of archives, which has found its parts already.
+    Sampled(Box<Located>),
 }
 
 impl Origin {
@@ -53,6 +57,7 @@ impl Origin {
             Self::Live(_) | Self::Unverified(_) => (0, Reverse((0, 0))),
             Self::Recent(summary) => (1, Reverse(summary.fragment.age())),
             Self::Stored { fragment, .. } => (2, Reverse(fragment.age())),
+            Self::Sampled(_) => (2, Reverse((0, 0))),
         }
     }
 }
@@ -63,7 +68,7 @@ impl Candidate {
         match &self.origin {
             Origin::Live(live) => Some(&live.1),
             Origin::Unverified(trace) => Some(trace),
-            Origin::Recent(_) | Origin::Stored { .. } => None,
+            Origin::Recent(_) | Origin::Stored { .. } | Origin::Sampled(_) => None,
         }
     }
 
@@ -88,6 +93,18 @@ impl Candidate {
         }
     }
 
+    /// A trace in archives.
+    fn archived(store: &Store, key: Cursor) -> Self {
+        Self {
+            key,
+            origin: Origin::Stored {
+                shard: store.shard(key.trace_id),
+                fragment: Lsn(0),
+            },
+            exact: false,
+        }
+    }
+
     pub(crate) fn indexed(hit: &IndexHit, order: SearchOrder) -> Self {
         Self {
             key: hit.place(order),
@@ -102,7 +119,7 @@ impl Candidate {
 
 /// The candidates of one source in a round.
 pub(crate) struct Batch {
-    /// In the total order.
+    /// In the total order. They may lie beyond the bound.
     pub(crate) candidates: Vec<Candidate>,
     /// All other candidates of the source come after this one; `None` if it has no others.
     pub(crate) bound: Option<Cursor>,

@@ -59,13 +59,18 @@ pub(crate) struct Unscanned {
     rank: u64,
     shards: ShardSet,
     lead: Lead,
+    /// It also nominates the traces that may have the value in an earlier part, which a sample may lack.
+    pub(super) is_sampled: bool,
     /// The verdict on each trace with a summary, once these are read.
     judged: BTreeMap<TraceKey, Judged>,
 }
 
+/// Orders parts by the highest rank that their traces can have, and then by their latest start.
+pub(super) type PartOrder = (u64, UnixNanos, PlaceKey);
+
 impl Unscanned {
-    pub(crate) fn order(&self) -> (u64, PlaceKey) {
-        (self.rank, self.place.key())
+    pub(super) fn order(&self) -> PartOrder {
+        (self.rank, self.latest, self.place.key())
     }
 }
 
@@ -161,6 +166,7 @@ impl PartFilter {
                     rank,
                     shards: shards.clone(),
                     lead,
+                    is_sampled: false,
                     judged: BTreeMap::new(),
                 });
             }
@@ -228,18 +234,20 @@ impl PartFilter {
             Vec::from_iter(part.judged.keys().copied()),
         );
         let located = archives.locate(&keys, archives.buckets.start..Bucket(u32::MAX))?;
-        let with_values = self.with_values.lock();
-        let may_match = |other: &Place| {
-            let named = with_values.get(&other.key().0);
-            named.is_none_or(|parts| parts.binary_search(&other.part).is_ok())
-        };
         let elsewhere = part
             .judged
             .values()
             .zip(located)
-            .filter(|(_, others)| others.iter().any(may_match));
+            .filter(|(_, others)| others.iter().any(|other| self.may_have_values(other)));
         places.extend(elsewhere.map(|(one, _)| one.place));
         Ok(Some(places))
+    }
+
+    /// False if the value run of an opened archive rules a part out.
+    pub(super) fn may_have_values(&self, place: &Place) -> bool {
+        let with_values = self.with_values.lock();
+        let named = with_values.get(&place.key().0);
+        named.is_none_or(|parts| parts.binary_search(&place.part).is_ok())
     }
 
     /// Judges the traces of a part by their summaries. Returns whether these decide all of them.
@@ -273,7 +281,8 @@ impl PartFilter {
                     .place(summary.trace_id, summary.start, duration),
                 span_count: (!summary.truncated).then_some(summary.span_count),
                 if_here: answer != Answer::No || (is_wanted && by_value),
-                if_elsewhere: answer != Answer::No && (crosses || part.lead == Lead::Summaries),
+                if_elsewhere: (answer != Answer::No && (crosses || part.lead == Lead::Summaries))
+                    || (is_wanted && by_value && part.is_sampled),
             };
             part.judged
                 .insert((summary.shard, summary.trace_id), judged);

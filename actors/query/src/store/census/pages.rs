@@ -44,7 +44,7 @@ pub(super) struct Lookups {
     began: Instant,
     /// The summaries that were read.
     read: usize,
-    /// Those of them that meet the other conditions.
+    /// The summaries that met the other conditions.
     matching: usize,
 }
 

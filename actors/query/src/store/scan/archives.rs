@@ -8,13 +8,16 @@ use spandrel_storage::archive::{ArchiveId, PartColumns};
 
 use super::counter::Counter;
 use super::pace::Pace;
-use super::sample::{Pending, spans_of};
 use super::{Scan, SpanSink};
 use crate::coverage::{Fault, Gap};
-use crate::limits::{ARCHIVED_SPAN_NANOS, MAX_LISTED_PARTS, REQUESTS_FOR_COLUMNS, SAMPLE_HEADROOM};
+use crate::limits::{
+    ARCHIVED_SPAN_NANOS, BOUND_ROUND_SHARE, MAX_LISTED_PARTS, REQUESTS_FOR_COLUMNS,
+};
 use crate::paid::Paid;
+use crate::store::allowance::{Allowance, BoundUse, fitting};
 use crate::store::archives::ListedArchive;
 use crate::store::archives::parts::{Loaded, Piece, Place, rounds};
+use crate::store::sample::{Pending, spans_of};
 use crate::store::task::Task;
 
 /// A part without the head of its archive, since the heads of a long range do not fit in memory together.
@@ -50,7 +53,7 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
                     .await?;
             } else if parts.len() > MAX_LISTED_PARTS {
                 let half = spans_of(&parts) / 2.0;
-                scan.thin(&mut parts, half);
+                scan.thin(&mut parts, Allowance::about(half));
             }
         }
         self.count_parts(scan, &mut parts, Pace::new(scan, effort, store.deadline))
@@ -64,16 +67,29 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
         parts: &mut Parts,
         mut pace: Pace<'_>,
     ) -> Result<(), PortError> {
-        let mut bound = BoundUse {
-            before: scan.bound_left(),
-            expected: 0.0,
+        let (store, mut bound) = (&self.store, BoundUse::new(&self.store, 1.0));
+        let within_bound = |bound: &BoundUse, parts: &[Pending<ListedPart>]| {
+            scan.allowed_nanos()
+                .and_then(|_| bound.allowance(store, spans_of(parts), shares_of(parts)))
         };
-        let mut affordable = bound.affordable(scan, parts);
+        let mut affordable = within_bound(&bound, parts);
         while !parts.is_empty() {
-            if let Some(spans) = affordable.take() {
-                scan.thin(parts, spans);
+            if let Some(allowed) = affordable.take() {
+                scan.thin(parts, allowed);
             }
             let (mut done, mut places) = (0, self.open_batch(parts).await?);
+            if scan.allowed_nanos().is_some() {
+                // The columns of a page can be nearly all of it.
+                let most = |(place, part): (&Place, &Pending<ListedPart>)| {
+                    store
+                        .share_of_part(place, 1, place.facts().page_bytes())
+                        .max(part.page.share_of_bound)
+                };
+                places.truncate(fitting(
+                    places.iter().zip(&*parts).map(most),
+                    BOUND_ROUND_SHARE,
+                ));
+            }
             // The first pages show how much time, and how much of the bound, the others need.
             if bound.expected == 0.0
                 && let (Some(_), mut left @ 1..) = (scan.allowed_nanos(), pace.spans_until_plan())
@@ -90,10 +106,7 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
                 done += round.len();
                 bound.expected += shares_of(now);
                 let in_time = pace.affordable(|| spans_of(rest), 1);
-                affordable = in_time
-                    .into_iter()
-                    .chain(bound.affordable(scan, rest))
-                    .reduce(f64::min);
+                affordable = Allowance::least([in_time, within_bound(&bound, rest)]);
                 if affordable.is_some() {
                     break;
                 }
@@ -183,29 +196,6 @@ fn shares_of(parts: &[Pending<ListedPart>]) -> f64 {
     parts.iter().map(|one| one.page.share_of_bound).sum()
 }
 
-/// Compares the use of the bound with its estimate, which does not know the sizes of columns.
-struct BoundUse {
-    /// The share that was left before the first part.
-    before: f64,
-    /// The estimate for the parts since.
-    expected: f64,
-}
-
-impl BoundUse {
-    /// The spans that fit the bound; `None` if all these parts do, or no sample can help.
-    fn affordable(&self, scan: &Scan, parts: &[Pending<ListedPart>]) -> Option<f64> {
-        let left = scan.allowed_nanos().map(|_| scan.bound_left())?;
-        // The estimate is never lowered: cached pieces are free, and the sample must not depend on them.
-        let excess = if self.expected > 0.0 {
-            ((self.before - left) / self.expected).max(1.0)
-        } else {
-            1.0
-        };
-        let needed = shares_of(parts) * excess;
-        (left > 0.0 && needed > left).then(|| spans_of(parts) * SAMPLE_HEADROOM * left / needed)
-    }
-}
-
 impl Scan {
     /// Adds the parts of some archives that may have spans which count.
     async fn list_parts(
@@ -228,31 +218,21 @@ impl Scan {
                     batch,
                     archive: Arc::clone(&archive),
                     part: place.part,
-                    share_of_bound: self.share_of_bound(&place).unwrap_or_default(),
+                    share_of_bound: self.share_of_bound(&place),
                 },
             }));
         }
         Ok(())
     }
 
-    fn bound_left(&self) -> f64 {
-        self.store
-            .archives()
-            .map_or(0.0, |open| open.used.lock().left())
-    }
-
     /// About the share of this node's bound that reading a part takes, if it shares no request with a neighbour.
-    fn share_of_bound(&self, place: &Place) -> Result<f64, Gap> {
+    fn share_of_bound(&self, place: &Place) -> f64 {
         let projection = self.selection.columns.as_ref();
         let (requests, bytes) =
             match projection.and_then(|it| PartColumns::new(&place.head, place.part, it)) {
                 Some(columns) => (REQUESTS_FOR_COLUMNS, columns.likely_bytes()),
                 None => (1, place.facts().page_bytes()),
             };
-        let object = place.head.page_request(place.part..=place.part, 0)?.object;
-        if self.store.shared.cold.restored.contains(&object) {
-            return Ok(0.0);
-        }
-        Ok(self.store.archives()?.used.lock().share_of(requests, bytes))
+        self.store.share_of_part(place, requests, bytes)
     }
 }

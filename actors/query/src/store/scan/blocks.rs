@@ -9,14 +9,15 @@ use tokio::time::Instant;
 
 use super::counter::Counter;
 use super::pace::Pace;
-use super::sample::{Pending, spans_of};
 use super::{Scan, SpanSink};
 use crate::coverage::{Fault, Gap};
 use crate::limits::{
     FURTHER_CORES_CREDIT_SHARE, MIN_SORTED_SPANS, OWN_SPAN_NANOS, PAGES_PER_CORE, STEP_PAGES,
 };
 use crate::plan::Cells;
+use crate::store::allowance::Allowance;
 use crate::store::archives::parts::Loaded;
+use crate::store::sample::{Pending, spans_of};
 use crate::store::task::Task;
 
 impl Scan {
@@ -41,11 +42,11 @@ impl Scan {
         }
         let mut knows_own_spans = store.share.cells == Some(Cells::all(store.port.shard_count()));
         while !self.pages.lock().is_empty() && store.check_time().is_ok() {
-            if let Some(spans) = pace.affordable(|| spans_of(&self.pages.lock()), cores) {
+            if let Some(allowed) = pace.affordable(|| spans_of(&self.pages.lock()), cores) {
                 if !std::mem::replace(&mut knows_own_spans, true) {
-                    self.find_own_spans(spans, cores).await?;
+                    self.find_own_spans(allowed.planned, cores).await?;
                 }
-                self.thin(&mut self.pages.lock(), spans);
+                self.thin(&mut self.pages.lock(), allowed);
             }
             let mut work = Vec::new();
             for task in &tasks {
@@ -77,7 +78,10 @@ impl Scan {
         let mut pages = std::mem::take(&mut *self.pages.lock());
         let affordable =
             (self.allowed_nanos().unwrap_or_default() * cores as f64 / OWN_SPAN_NANOS).max(wanted);
-        self.thin(&mut pages, affordable.max(MIN_SORTED_SPANS));
+        self.thin(
+            &mut pages,
+            Allowance::about(affordable.max(MIN_SORTED_SPANS)),
+        );
         let (share, mut work) = (pages.len().div_ceil(cores).max(1), Vec::new());
         for pages in pages.chunks_mut(share) {
             work.push(self.find_own_spans_of(pages));

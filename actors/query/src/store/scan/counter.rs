@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::evaluate::MessageRows;
-use spandrel_model::ids::{Bucket, SpanId, TraceId};
+use spandrel_model::evaluate::{MessageRows, SpanRows};
+use spandrel_model::ids::{Bucket, SpanId, TraceId, UnixNanos};
 use spandrel_storage::block::FragmentLocation;
 use spandrel_storage::page::Contexts;
 use xxhash_rust::xxh3::xxh3_64;
@@ -73,6 +73,8 @@ pub(crate) struct Counter<Sink> {
     pub(super) scattered: Option<Arc<Scattered>>,
     /// The estimated nanoseconds of the current step.
     pub(super) work: f64,
+    /// For each step that may be cached, whether a span of the journal has counted in it.
+    pub(super) live_steps: Vec<bool>,
     memory: Paid,
 }
 
@@ -112,6 +114,7 @@ impl<Sink: SpanSink> Counter<Sink> {
             summed: 0,
             scattered: None,
             work: 0.0,
+            live_steps: vec![false; scan.selection.known.len()],
             memory: Paid::for_scan(&scan.store.shared, 0)?,
         })
     }
@@ -214,6 +217,19 @@ impl<Sink: SpanSink> Counter<Sink> {
             return Ok(());
         }
         let selected = self.scan.selection.select(rows)?;
+        for selected in &selected {
+            for start in rows.starts_of(selected)? {
+                if let Some(is_live) = self
+                    .scan
+                    .selection
+                    .steps
+                    .index_of(UnixNanos(start))
+                    .and_then(|step| self.live_steps.get_mut(step))
+                {
+                    *is_live = true;
+                }
+            }
+        }
         let runs = owners
             .iter()
             .zip(0..)

@@ -55,8 +55,6 @@ pub(crate) struct LiveFrames {
     pub(crate) continuing: Vec<(TraceId, u64)>,
     /// The frames to read, by rank.
     pub(crate) chosen: BTreeMap<u64, WantedFrame>,
-    /// For each step of the scan, whether it may have live spans.
-    pub(crate) steps: Vec<bool>,
     /// Only the time and the memory bound what is read.
     pub(crate) is_unlimited: bool,
 
@@ -91,7 +89,6 @@ impl LiveFrames {
                 all: BTreeSet::new(),
                 ruled_out: None,
                 probed: BTreeMap::new(),
-                steps: vec![false; selection.steps.count],
                 is_unlimited: !selection.may_sample,
                 is_sample: selection.may_sample && selection.of_traces.is_empty(),
                 memory: Paid::for_scan(&store.shared, 0)?,
@@ -112,10 +109,6 @@ impl LiveFrames {
                     (trace.is_kept || selection.has_open_traces)
                         && !selection.left_out.contains(&trace.trace_id)
                 });
-                let steps = &mut task.state().steps;
-                for (first, last) in traces.iter().map(|trace| trace.starts) {
-                    steps[selection.steps.indexes_of(&(first..=last))].fill(true);
-                }
             }
             if let more @ 1.. = lists.iter().map(|(_, traces)| traces.len()).sum() {
                 task.state().pay(more)?;

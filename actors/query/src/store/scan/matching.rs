@@ -9,18 +9,19 @@ use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{Condition, SpanRows, TraceRows, WeightedRows};
 use spandrel_model::ids::{SpanId, TraceId};
 use spandrel_model::predicate::Predicate;
-use spandrel_model::series::Steps;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_runtime::TraceSpans;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::counter::Counter;
+use super::pages::Times;
 use super::{Effort, Scan, SpanSelection, SpanSink, Weights};
 use crate::coverage::Fault;
 use crate::limits::{MAX_MET_TRACES, MET_SPAN_NANOS, SPAN_NANOS};
 use crate::paid::Paid;
 use crate::store::Store;
+use crate::store::sample::columns_of;
 use crate::store::task::Task;
 
 /// A trace with a matching span in the pages that were read.
@@ -78,7 +79,7 @@ impl Store {
             },
         };
         let listing = Task::new(self, Scan::new(self, selection, self.starts.clone())?);
-        listing.list_pages().await?;
+        listing.list_pages(Times::OfSummaries).await?;
         let scan = Arc::new(listing.into_state()?);
         let new_sink = || Collector::new(self);
         let first = Task::new(self, Counter::new(&scan, new_sink()?)?);
@@ -91,17 +92,6 @@ impl Store {
             Ok(all.finish(is_sampled))
         };
         self.step(merge).await
-    }
-}
-
-/// The columns of a heat map, as the strata of a sample.
-fn columns_of(asked: &SurveyRequest) -> Steps {
-    let (from, count) = (asked.filter.from, asked.columns.max(1));
-    let step = asked.filter.to.since(from).div_ceil(count.into()).max(1);
-    Steps {
-        first: from.plus(step - 1),
-        step,
-        count: count as usize,
     }
 }
 

@@ -24,7 +24,6 @@ mod pace;
 mod page;
 mod pages;
 mod repeats;
-mod sample;
 mod sums;
 mod traces;
 mod versions;
@@ -52,12 +51,14 @@ use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
 use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
 use self::journal::{JournalScan, LiveSpans};
-use self::sample::Pending;
+use self::pages::Times;
 use self::sums::PagesWith;
 use self::traces::Scattered;
 use super::Store;
+use super::allowance::Allowance;
 use super::archives::ListedArchive;
 use super::archives::parts::{ArchiveKey, Place};
+use super::sample::{self, Pending};
 use super::task::Task;
 use super::traces::{Located, TraceKey};
 use crate::coverage::{Fault, Gap, Starts, overlap};
@@ -66,7 +67,6 @@ use crate::paid::Paid;
 
 pub(super) use self::matching::{MatchingTraces, MetTrace};
 pub(crate) use self::pace::Effort;
-pub(super) use self::sample::one_in;
 pub(crate) use self::sums::sums_know;
 pub(crate) use self::weights::Weights;
 
@@ -180,7 +180,8 @@ pub(crate) struct Scan {
     summed: AtomicU64,
     with_left_out: PagesWith,
     with_reweighed: PagesWith,
-    versions: Vec<Option<u64>>,
+    /// Set once the journal is counted.
+    versions: OnceLock<Vec<Option<u64>>>,
     /// For the blocks that some core is reading.
     scattered: Mutex<BTreeMap<Bucket, Weak<Scattered>>>,
     /// The archives with spans that the snapshot may lack.
@@ -211,6 +212,12 @@ impl Store {
             self,
             JournalScan::run(frames, Counter::new(&scan, new_sink()?)?).await?,
         );
+        if !scan.selection.known.is_empty() {
+            // Without versions it reads all steps, and meets the same damage if that matters.
+            let skipped = first
+                .step(|counter, _| Ok(counter.scan.skip_known_steps(&counter.live_steps).ok()));
+            self.tolerate(skipped.await, &self.starts)?;
+        }
         *self.place.lock() = None;
 
         let deadline = self.after_percent(if scan.archives.is_empty() { 100 } else { 50 });
@@ -220,14 +227,15 @@ impl Store {
         let scanned = Scanned {
             is_journal_sampled,
             skipped_spans: scan.skipped.load(Ordering::Relaxed),
-            known: (0..scan.versions.len())
+            known: (0..scan.selection.known.len())
                 .filter(|step| scan.is_known(*step))
                 .collect(),
-            versions: if is_whole {
-                scan.versions.clone()
-            } else {
-                Vec::new()
-            },
+            versions: scan
+                .versions
+                .get()
+                .filter(|_| is_whole)
+                .cloned()
+                .unwrap_or_default(),
         };
         let sinks = tasks.into_iter().map(|task| Ok(task.into_state()?.sink));
         Ok((sinks.collect::<Result<_, PortError>>()?, scanned))
@@ -247,7 +255,7 @@ impl Scan {
             summed: AtomicU64::new(0),
             with_left_out: PagesWith::new(),
             with_reweighed: PagesWith::new(),
-            versions: Vec::new(),
+            versions: OnceLock::new(),
             scattered: Mutex::default(),
             archives: BTreeMap::new(),
             reweighed: HashMap::default(),
@@ -272,7 +280,7 @@ impl Scan {
         let reach = store.starts.start().minus(around)..=store.starts.end().plus(around);
         let first = store.first_bucket(*reach.start());
         let task = Task::new(store, Self::new(store, selection, reach)?);
-        let blocks = task.list_pages().await?;
+        let blocks = task.list_pages(Times::OfSpans).await?;
         if store.open_archives(first).await.is_some() {
             let listed = task
                 .step(move |scan, _| Ok(scan.list_archives(&blocks)?))
@@ -283,12 +291,6 @@ impl Scan {
             let live = std::mem::take(&mut frames.continuing);
             let listed = task.step(move |scan, _| scan.list_reweighed(live)).await;
             store.tolerate(listed, &store.starts)?;
-        }
-        if !task.state().selection.known.is_empty() {
-            let live = std::mem::take(&mut frames.steps);
-            // Without versions it reads all steps, and meets the same damage if that matters.
-            task.step(move |scan, _| Ok(scan.skip_known_steps(&live).ok()))
-                .await?;
         }
         Ok((Arc::new(task.into_state()?), frames))
     }
@@ -416,9 +418,9 @@ impl Scan {
         self.skipped.load(Ordering::Relaxed) > 0
     }
 
-    /// Leaves a sample of pages with about so many spans.
-    fn thin<Page>(&self, pages: &mut Vec<Pending<Page>>, spans: f64) {
-        let skipped = sample::thin(pages, self.selection.steps, spans);
+    /// Leaves a sample of the pages.
+    fn thin<Page>(&self, pages: &mut Vec<Pending<Page>>, allowed: Allowance) {
+        let skipped = sample::thin(pages, self.selection.steps, allowed);
         self.skipped.fetch_add(skipped, Ordering::Relaxed);
     }
 }

@@ -10,9 +10,8 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::Scan;
-use crate::limits::{
-    MIN_SAMPLED_MATCHES, PACE_CHECKS, SAMPLE_HEADROOM, STEP_PAGE_SPANS, SUMS_EFFORT_SHARE,
-};
+use crate::limits::{MIN_SAMPLED_MATCHES, STEP_PAGE_SPANS, SUMS_EFFORT_SHARE};
+use crate::store::allowance::{Allowance, TimeUse};
 
 /// The nanoseconds that a query takes on one core.
 #[derive(Debug, Clone, Copy)]
@@ -23,10 +22,9 @@ pub(crate) struct Effort {
     pub(crate) selected: f64,
 }
 
-/// The spans that a scan had read and selected at an instant.
+/// The spans that a scan has read and selected.
 #[derive(Clone, Copy)]
 struct Progress {
-    at: Instant,
     read: u64,
     selected: u64,
     summed: u64,
@@ -36,16 +34,14 @@ struct Progress {
 pub(super) struct Pace<'a> {
     scan: &'a Scan,
     effort: Effort,
-    deadline: Instant,
-    /// At the beginning, or at the last decision.
-    last: Progress,
+    time: TimeUse,
+    first: Progress,
     has_planned: bool,
 }
 
 impl Scan {
     fn progress(&self) -> Progress {
         Progress {
-            at: Instant::now(),
             read: self.store.coverage.lock().spans,
             selected: self.selected.load(Ordering::Relaxed),
             summed: self.summed.load(Ordering::Relaxed),
@@ -63,8 +59,8 @@ impl<'a> Pace<'a> {
         Self {
             scan,
             effort,
-            deadline,
-            last: scan.progress(),
+            time: TimeUse::new(scan.store.began, deadline, scan.progress().read),
+            first: scan.progress(),
             has_planned: false,
         }
     }
@@ -74,40 +70,35 @@ impl<'a> Pace<'a> {
         if self.has_planned {
             return 0;
         }
-        STEP_PAGE_SPANS.saturating_sub(self.scan.progress().read - self.last.read)
+        STEP_PAGE_SPANS.saturating_sub(self.scan.progress().read - self.first.read)
     }
 
     /// The instant from which on [`Self::affordable`] can tell the pace.
     pub(super) fn next_check(&self) -> Instant {
-        self.last.at
-            + self
-                .deadline
-                .saturating_duration_since(self.scan.store.began)
-                / PACE_CHECKS
+        self.time.next_check()
     }
 
     /// The spans that so many cores can still read; `None` if all that are `left`, as far as it can tell now.
-    pub(super) fn affordable(&mut self, left: impl FnOnce() -> f64, cores: usize) -> Option<f64> {
-        let (now, last) = (self.scan.progress(), self.last);
-        let plans = !self.has_planned && self.spans_until_plan() == 0;
-        if !plans && now.at < self.next_check() {
-            return None;
+    pub(super) fn affordable(
+        &mut self,
+        left: impl FnOnce() -> f64,
+        cores: usize,
+    ) -> Option<Allowance> {
+        let (now, first) = (self.scan.progress(), self.first);
+        if self.has_planned || self.spans_until_plan() > 0 {
+            self.has_planned |= Instant::now() >= self.next_check();
+            let in_time = self.time.allowance(now.read, left);
+            return self.scan.allowed_nanos().and(in_time);
         }
-        (self.last, self.has_planned) = (now, true);
-        let (allowed, read) = (self.scan.allowed_nanos()?, (now.read - last.read) as f64);
-        if plans {
-            let selected = (now.selected - last.selected) as f64 / read;
-            let summed = ((now.summed - last.summed) as f64 / read).min(1.0);
-            let span = self.effort.span * (1.0 - summed * (1.0 - SUMS_EFFORT_SHARE));
-            let spans = allowed * cores as f64 / (span + selected * self.effort.selected);
-            // A sample says little about rare matches.
-            return Some(spans.max(MIN_SAMPLED_MATCHES / selected)).filter(|spans| *spans < left());
-        }
-        let spans = read
-            * self
-                .deadline
-                .saturating_duration_since(now.at)
-                .div_duration_f64(now.at - last.at);
-        (read > 0.0 && spans < left()).then_some(spans * SAMPLE_HEADROOM)
+        self.has_planned = true;
+        self.time.restart(now.read);
+        let (allowed, read) = (self.scan.allowed_nanos()?, (now.read - first.read) as f64);
+        let selected = (now.selected - first.selected) as f64 / read;
+        let summed = ((now.summed - first.summed) as f64 / read).min(1.0);
+        let span = self.effort.span * (1.0 - summed * (1.0 - SUMS_EFFORT_SHARE));
+        let spans = allowed * cores as f64 / (span + selected * self.effort.selected);
+        // A sample says little about rare matches.
+        let spans = spans.max(MIN_SAMPLED_MATCHES / selected);
+        (spans < left()).then(|| Allowance::about(spans))
     }
 }

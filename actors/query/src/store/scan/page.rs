@@ -17,13 +17,13 @@ use spandrel_storage::page::{
 
 use super::counter::{Counter, Waiting};
 use super::repeats::HeldFragment;
-use super::sample::Pending;
 use super::weights::Run;
 use super::{Scan, SpanSink, Weights};
 use crate::coverage::{Fault, Gap, Starts, hull, overlap};
 use crate::limits::{SERIES_ROW_BYTES, STEP_NANOS, STEP_PAGES};
 use crate::paid::Paid;
 use crate::store::archives::parts::{Loaded, Piece, Place};
+use crate::store::sample::Pending;
 use crate::store::traces::{Located, TraceKey};
 
 /// A fragment with its mark, if the page has marks.

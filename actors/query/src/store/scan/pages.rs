@@ -1,35 +1,61 @@
 //! Lists the pages of a scan in blocks and archives.
 
+use spandrel_model::ids::Bucket;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_storage::block::{BlockInfo, ListedPage, ShardTallies};
 
 use super::Scan;
-use super::sample::Pending;
-use crate::coverage::{Fault, Gap, overlap};
+use crate::coverage::{Fault, Gap, Starts, overlap};
 use crate::limits::HELD_SERIES_BLOCKS;
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
 use crate::store::archives::parts::archive_key;
 use crate::store::blocks::starts_of;
+use crate::store::sample::Pending;
 use crate::store::task::Task;
+
+/// The times by which a scan counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Times {
+    OfSpans,
+    /// These have the arrival of a span from the far future, so its page is needed although it lies beyond the range.
+    OfSummaries,
+}
+
+impl Times {
+    fn has_arrivals(self, store: &Store, bucket: Bucket, starts: &Starts) -> bool {
+        self == Self::OfSummaries && store.is_far_ahead(bucket, starts)
+    }
+}
 
 impl Task<Scan> {
     /// Takes the snapshot, one block a step. Returns the blocks that the scan relies on.
-    pub(crate) async fn list_pages(&self) -> Result<Vec<BlockInfo>, Fault> {
+    pub(super) async fn list_pages(&self, times: Times) -> Result<Vec<BlockInfo>, Fault> {
         let blocks = self
             .step(|_, store| Ok(store.blocks(*store.starts.start())?))
             .await?;
-        let (listed, mut held): (Vec<_>, Vec<_>) = blocks
-            .into_iter()
-            .partition(|block| overlap(&starts_of(block), &self.store.starts));
+        let (listed, mut held): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|block| {
+            overlap(&starts_of(block), &self.store.starts)
+                || times.has_arrivals(&self.store, block.bucket, &starts_of(block))
+        });
         let released = listed.len().saturating_sub(HELD_SERIES_BLOCKS);
         for (number, block) in listed.into_iter().enumerate() {
             let add = move |scan: &mut Scan, store: &Store| {
-                let pages = store.list_pages(
+                let has_arrivals =
+                    |starts: &Starts| times.has_arrivals(store, block.bucket, starts);
+                let latest = if has_arrivals(&starts_of(&block)) {
+                    block.max_start
+                } else {
+                    *store.starts.end()
+                };
+                let mut pages = store.list_pages(
                     &mut scan.snapshot,
                     &block,
-                    (&scan.selection.any, &store.starts),
+                    (&scan.selection.any, &(*store.starts.start()..=latest)),
                 );
+                pages.retain(|page| {
+                    overlap(&page.starts, &store.starts) || has_arrivals(&page.starts)
+                });
                 if number < released {
                     scan.snapshot.release(block.bucket);
                 }

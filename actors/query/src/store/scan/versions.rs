@@ -2,7 +2,7 @@
 //!
 //! The version is a hash of all that the sums of single spans depend on: the pages and archives with such starts, which never
 //! change, and the traces in their hours that are reweighed or left out. Copies of a span have the same start, so they
-//! concern the same step. A step with live spans has no version.
+//! concern the same step. A step in which a span of the journal has counted has no version.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -22,8 +22,8 @@ fn hash_of(value: impl Hash) -> u64 {
 }
 
 impl Scan {
-    /// Finds the versions, and forgets the pages that only known steps need. `live` tells the steps with live spans.
-    pub(super) fn skip_known_steps(&mut self, live: &[bool]) -> Result<(), Gap> {
+    /// Finds the versions, and forgets the pages that only known steps need. `live` tells the steps with spans of the journal.
+    pub(super) fn skip_known_steps(&self, live: &[bool]) -> Result<(), Gap> {
         if self.reweighed.len() + self.selection.left_out.len() > MAX_LOCATED_TRACES {
             return Ok(());
         }
@@ -38,7 +38,7 @@ impl Scan {
             changes[range.start] = changes[range.start].wrapping_add(hash);
             changes[range.end] = changes[range.end].wrapping_sub(hash);
         };
-        let mut pages = std::mem::take(self.pages.get_mut());
+        let mut pages = self.pages.lock();
         for page in pages.iter().map(|pending| &pending.page) {
             add(
                 &page.starts,
@@ -54,12 +54,12 @@ impl Scan {
             );
         }
         let mut version = 0_u64;
-        self.versions = Vec::from_iter(changes.iter().zip(live).map(|(change, is_live)| {
+        let versions = Vec::from_iter(changes.iter().zip(live).map(|(change, is_live)| {
             version = version.wrapping_add(*change);
             (!is_live).then_some(version)
         }));
+        self.versions.get_or_init(|| versions);
         pages.retain(|page| self.needs(&page.starts));
-        *self.pages.get_mut() = pages;
         Ok(())
     }
 
@@ -92,7 +92,11 @@ impl Scan {
 
     /// Whether the caller has the sums of a step.
     pub(super) fn is_known(&self, step: usize) -> bool {
-        let version = self.versions.get(step).filter(|it| it.is_some());
+        let version = self
+            .versions
+            .get()
+            .and_then(|all| all.get(step))
+            .filter(|it| it.is_some());
         version.is_some() && version == self.selection.known.get(step)
     }
 

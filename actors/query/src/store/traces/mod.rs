@@ -128,6 +128,9 @@ impl Store {
     /// Nodes see only the late spans of a trace whose first hour has moved. So the archives read those too, once their
     /// hour is archived.
     pub(crate) fn locate(&self, candidate: &Candidate) -> Result<Located, Fault> {
+        if let Origin::Sampled(located) = &candidate.origin {
+            return Ok(Located::clone(located));
+        }
         let mut located =
             Located::new((self.shard(candidate.key.trace_id), candidate.key.trace_id));
         if !self.is_local() {

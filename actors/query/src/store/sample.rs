@@ -2,7 +2,7 @@
 //!
 //! A page has the spans of a few seconds. So the pages of each step are a stratum, whose sample stands for exactly its
 //! number of spans. Those that cross the end of a step are strata of their own, and so are small ones, which often have
-//! only late spans.
+//! only late spans. If a sample cannot afford so many strata, each step is a single one.
 //!
 //! Neighbouring pages differ. Traces that end together are stored in the order of their starts, so one page has the long
 //! ones and the next the short ones. The width of a page's starts tells them apart, and the sample is spread over it.
@@ -16,11 +16,11 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::series::Steps;
+use spandrel_model::survey::SurveyRequest;
 
+use super::allowance::Allowance;
 use crate::coverage::Starts;
-use crate::limits::{
-    MIN_CROSSING_PAGES, SLICE_SAMPLE_PAGES, SLICE_SURVEYED_PARTS, SMALL_PAGE_SHARE,
-};
+use crate::limits::{MIN_CROSSING_PAGES, SLICE_SAMPLE_PAGES, SMALL_PAGE_SHARE};
 
 /// A page that a scan has yet to read.
 pub(super) struct Pending<Page> {
@@ -55,23 +55,43 @@ pub(super) fn spans_of<Page>(pages: &[Pending<Page>]) -> f64 {
     pages.iter().map(|page| f64::from(page.spans)).sum()
 }
 
-/// Leaves pages with about `most` spans, but some in each step. They may be a sample already. Returns the spans of the others.
-pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, most: f64) -> u64 {
-    let before = spans_of(pages);
-    if before <= most {
-        return 0;
+/// The columns of a heat map, as the steps of a sample.
+pub(super) fn columns_of(asked: &SurveyRequest) -> Steps {
+    let (from, count) = (asked.filter.from, asked.columns.max(1));
+    let step = asked.filter.to.since(from).div_ceil(count.into()).max(1);
+    Steps {
+        first: from.plus(step - 1),
+        step,
+        count: count as usize,
     }
-    let mut share = most / pages.iter().map(Pending::mass).sum::<f64>();
+}
+
+/// How finely the pages of a step are divided.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Division {
+    /// By their kinds, with several of those that cross its end.
+    Fine,
+    ByKinds,
+    None,
+}
+
+fn strata_of<Page>(
+    pages: &mut [Pending<Page>],
+    steps: Steps,
+    division: Division,
+) -> Vec<Stratum<'_, Page>> {
     let largest = pages.iter().map(|page| page.spans).max().unwrap_or(0);
-    let mut strata: BTreeMap<_, Stratum<'_, Page>> = BTreeMap::new();
+    let mut strata = BTreeMap::new();
     for page in pages.iter_mut().filter(|page| page.spans > 0) {
-        let (key, is_small) = (page.stratum(steps), page.spans < largest / SMALL_PAGE_SHARE);
-        let least = if key.1 > 0 && !is_small {
+        let ((step, crossed), is_small) =
+            (page.stratum(steps), page.spans < largest / SMALL_PAGE_SHARE);
+        let least = if crossed > 0 && !is_small && division == Division::Fine {
             MIN_CROSSING_PAGES
         } else {
             1
         };
-        let stratum = strata.entry((key, is_small)).or_insert(Stratum {
+        let kind = (division != Division::None).then_some((crossed, is_small));
+        let stratum = strata.entry((step, kind)).or_insert(Stratum {
             pages: Vec::new(),
             least,
             spans: 0.0,
@@ -81,20 +101,36 @@ pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, most: f64
         stratum.mass += page.mass();
         stratum.pages.push(page);
     }
+    strata.into_values().collect()
+}
+
+/// The spans of a sample with this share of each stratum.
+fn taken<Page>(strata: &[Stratum<'_, Page>], share: f64) -> f64 {
+    strata
+        .iter()
+        .map(|one| one.size(share) as f64 * one.page_spans())
+        .sum()
+}
+
+/// Leaves as many pages as are allowed, but some in each step. They may be a sample already. Returns the spans of the others.
+pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, allowed: Allowance) -> u64 {
+    let before = spans_of(pages);
+    if before <= allowed.planned {
+        return 0;
+    }
+    let mut share = allowed.planned / pages.iter().map(Pending::mass).sum::<f64>();
     // Small strata take more than their share, so the large ones give up to three quarters of theirs.
-    let taken = |share| {
-        strata
-            .values()
-            .map(|one| one.size(share) as f64 * one.page_spans())
-            .sum::<f64>()
-    };
     let least = share / 4.0;
-    while share > least && taken(share) > most {
+    let fits =
+        |division: &Division| taken(&strata_of(pages, steps, *division), least) <= allowed.most;
+    let division = [Division::Fine, Division::ByKinds].into_iter().find(fits);
+    let strata = strata_of(pages, steps, division.unwrap_or(Division::None));
+    while share > least && taken(&strata, share) > allowed.planned {
         share *= 0.9;
     }
     // Each stratum has other points, or steps with the same pattern of pages would all have the same error.
     let mut drawn = 0;
-    for stratum in strata.into_values() {
+    for stratum in strata {
         let size = stratum.size(share);
         stratum.draw(size, drawn as f64);
         drawn += size;
@@ -147,23 +183,16 @@ impl<Page> Stratum<'_, Page> {
     }
 }
 
-/// Takes one page of each `stride`, which all stand for as many. It is even within shorter times than a sample for series,
-/// because it has no steps. Samples with another `first_point` take other positions.
-pub(in crate::store) fn one_in<Page>(
-    stride: usize,
-    first_point: usize,
-    mut pages: Vec<Page>,
-    starts: impl Fn(&Page) -> &Starts,
-) -> Vec<Page> {
-    for slice in pages.chunks_mut(stride * SLICE_SURVEYED_PARTS) {
-        slice.sort_by_key(|page| width(starts(page)));
-    }
-    let points = |at: usize| points_up_to(first_point as f64 + at as f64 / stride as f64);
-    let chosen = pages
+/// Takes at most so many items, evenly spread over their order. Samples with another `first_point` take other positions.
+pub(super) fn spread<T>(items: Vec<T>, most: usize, first_point: usize) -> Vec<T> {
+    let all = items.len();
+    let points =
+        |at: usize| points_up_to(first_point as f64 + (at * most.min(all)) as f64 / all as f64);
+    let chosen = items
         .into_iter()
         .enumerate()
         .filter(|(at, _)| points(at + 1) > points(*at));
-    chosen.map(|(_, page)| page).collect()
+    chosen.map(|(_, item)| item).collect()
 }
 
 fn width(starts: &Starts) -> u64 {
@@ -209,14 +238,33 @@ mod tests {
     }
 
     #[test]
-    fn one_in_four_is_not_always_the_same_of_four_kinds() {
-        let pages = Vec::from_iter((0..400).map(|at| UnixNanos(at)..=UnixNanos(at + at % 4)));
+    fn a_spread_is_not_always_the_same_of_four_kinds() {
         let mut kinds = [0; 4];
-        for page in one_in(4, 0, pages.clone(), |page| page) {
-            kinds[width(&page) as usize] += 1;
+        for item in spread(Vec::from_iter(0..400), 100, 0) {
+            kinds[item % 4] += 1;
         }
-        assert_eq!(kinds, [25; 4]);
-        assert_eq!(one_in(1, 7, pages, |page| page).len(), 400);
+        assert!(
+            kinds.iter().all(|taken| (24..=26).contains(taken)),
+            "{kinds:?}"
+        );
+        assert_eq!(spread(vec![1, 2, 3], 5, 7), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_sample_that_cannot_afford_each_kind_of_page_still_has_each_step() {
+        // Every second page begins in the step before.
+        let page = |at: u64| Pending {
+            page: (),
+            starts: UnixNanos(at).minus(at % 2 * STEPS.step)..=UnixNanos(at),
+            spans: 1,
+            factor: 1.0,
+        };
+        for most in [40.0, 20.0, 10.0] {
+            let mut sample = Vec::from_iter((0..10_000).map(page));
+            thin(&mut sample, STEPS, Allowance::within(most));
+            assert!(spans_of(&sample) <= most, "{most}");
+            assert_eq!(by_step(&sample), [1_000.0; 10]);
+        }
     }
 
     #[test]
@@ -229,7 +277,7 @@ mod tests {
                 factor: 1.0,
             };
             let mut sample = Vec::from_iter((0..1_800).map(page));
-            thin(&mut sample, STEPS, 1_800.0 * share);
+            thin(&mut sample, STEPS, Allowance::about(1_800.0 * share));
             let of_first: f64 = sample
                 .iter()
                 .filter(|one| one.page == 0)
@@ -245,10 +293,10 @@ mod tests {
     #[test]
     fn each_step_keeps_its_number_of_spans_however_often_it_is_thinned() {
         let (mut sample, all) = (pages(), spans_of(&pages()));
-        let mut skipped = thin(&mut sample, STEPS, all);
+        let mut skipped = thin(&mut sample, STEPS, Allowance::about(all));
         assert_eq!(skipped, 0);
         for share in [0.5, 0.1, 0.02, 0.0] {
-            skipped += thin(&mut sample, STEPS, share * all);
+            skipped += thin(&mut sample, STEPS, Allowance::about(share * all));
             assert_eq!(by_step(&sample), by_step(&pages()));
             assert_eq!(spans_of(&sample) + skipped as f64, all);
             assert!(
@@ -278,7 +326,7 @@ mod tests {
         };
         let mut sample = Vec::from_iter((0..2_500).map(page));
         let most = spans_of(&sample) / 4.0;
-        thin(&mut sample, STEPS, most);
+        thin(&mut sample, STEPS, Allowance::about(most));
         for (kind, (_, spans)) in kinds.into_iter().enumerate() {
             let of_kind = Vec::from_iter(sample.extract_if(.., |one| one.page == kind));
             for mass in by_step(&of_kind) {
