@@ -2,7 +2,7 @@
 //!
 //! A page has the spans of a few seconds. So the pages of each step are a stratum, whose sample stands for exactly its
 //! number of spans. Those that cross the end of a step are strata of their own, and so are small ones, which often have
-//! only late spans. If a sample cannot afford so many strata, each step is a single one.
+//! only late spans. If a sample cannot afford so many strata, it has about one for each step.
 //!
 //! Neighbouring pages differ. Traces that end together are stored in the order of their starts, so one page has the long
 //! ones and the next the short ones. The width of a page's starts tells them apart, and the sample is spread over it.
@@ -36,18 +36,23 @@ impl<Page> Pending<Page> {
         f64::from(self.spans) * self.factor
     }
 
-    /// Its last step, and the bits of the number of ends of steps that it crosses.
-    fn stratum(&self, steps: Steps) -> (usize, u32) {
+    /// A step, the bits of the number of ends of steps that it crosses, and whether it is small; as far as these divide pages.
+    fn stratum(&self, steps: Steps, division: Division, is_small: bool) -> (usize, u32, bool) {
         let (_, to) = steps.covered();
         let position = |time| match steps.index_of(time) {
             Some(index) => index + 1,
             None => usize::from(time > to) * (steps.count + 1),
         };
         let (first, last) = (position(*self.starts.start()), position(*self.starts.end()));
-        (
-            last,
-            usize::BITS - last.saturating_sub(first).leading_zeros(),
-        )
+        let crossed = usize::BITS - last.saturating_sub(first).leading_zeros();
+        if division != Division::Coarse {
+            return (last, crossed, is_small);
+        }
+        let (middle, breadth) = (
+            position(self.starts.start().plus(width(&self.starts) / 2)),
+            crossed.saturating_sub(1),
+        );
+        (middle >> breadth, breadth, false)
     }
 }
 
@@ -72,7 +77,8 @@ enum Division {
     /// By their kinds, with several of those that cross its end.
     Fine,
     ByKinds,
-    None,
+    /// A page belongs to the step of its middle. Only one that covers whole steps stays apart, as it cannot stand for one.
+    Coarse,
 }
 
 fn strata_of<Page>(
@@ -83,15 +89,14 @@ fn strata_of<Page>(
     let largest = pages.iter().map(|page| page.spans).max().unwrap_or(0);
     let mut strata = BTreeMap::new();
     for page in pages.iter_mut().filter(|page| page.spans > 0) {
-        let ((step, crossed), is_small) =
-            (page.stratum(steps), page.spans < largest / SMALL_PAGE_SHARE);
+        let key @ (_, crossed, is_small) =
+            page.stratum(steps, division, page.spans < largest / SMALL_PAGE_SHARE);
         let least = if crossed > 0 && !is_small && division == Division::Fine {
             MIN_CROSSING_PAGES
         } else {
             1
         };
-        let kind = (division != Division::None).then_some((crossed, is_small));
-        let stratum = strata.entry((step, kind)).or_insert(Stratum {
+        let stratum = strata.entry(key).or_insert(Stratum {
             pages: Vec::new(),
             least,
             spans: 0.0,
@@ -124,7 +129,7 @@ pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, allowed: 
     let fits =
         |division: &Division| taken(&strata_of(pages, steps, *division), least) <= allowed.most;
     let division = [Division::Fine, Division::ByKinds].into_iter().find(fits);
-    let strata = strata_of(pages, steps, division.unwrap_or(Division::None));
+    let strata = strata_of(pages, steps, division.unwrap_or(Division::Coarse));
     while share > least && taken(&strata, share) > allowed.planned {
         share *= 0.9;
     }
@@ -208,6 +213,8 @@ fn points_up_to(position: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use spandrel_model::ids::UnixNanos;
 
     use super::*;
@@ -252,10 +259,10 @@ mod tests {
 
     #[test]
     fn a_sample_that_cannot_afford_each_kind_of_page_still_has_each_step() {
-        // Every second page begins in the step before.
+        // The pages near the end of a step cross it.
         let page = |at: u64| Pending {
-            page: (),
-            starts: UnixNanos(at).minus(at % 2 * STEPS.step)..=UnixNanos(at),
+            page: at,
+            starts: UnixNanos(at).minus(100)..=UnixNanos(at + at.min(100)),
             spans: 1,
             factor: 1.0,
         };
@@ -263,7 +270,9 @@ mod tests {
             let mut sample = Vec::from_iter((0..10_000).map(page));
             thin(&mut sample, STEPS, Allowance::within(most));
             assert!(spans_of(&sample) <= most, "{most}");
-            assert_eq!(by_step(&sample), [1_000.0; 10]);
+            let middles = BTreeSet::from_iter(sample.iter().map(|one| one.page / 1_000));
+            let mass: f64 = sample.iter().map(Pending::mass).sum();
+            assert_eq!((middles.len(), mass.round()), (10, 10_000.0));
         }
     }
 

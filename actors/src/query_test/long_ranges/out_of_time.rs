@@ -7,6 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
 use spandrel_model::ids::TraceId;
 use spandrel_model::search::SearchOrder;
+use spandrel_model::survey::SurveyRequest;
 use spandrel_query::NEXT_PAGE_GOES_ON;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{of_service, text};
@@ -16,8 +17,9 @@ use super::set_bound;
 use crate::query_test::cluster::support::cold::{move_now, turn_on};
 use crate::query_test::cluster::support::members::{Cluster, stop_all};
 use crate::query_test::cluster::support::{HOUR, Sent, TestNode, pass, span};
-use crate::query_test::cluster::{id, tenant};
+use crate::query_test::cluster::{id, tenant, uncached};
 use crate::query_test::cold::{next_hour, send, settle};
+use crate::query_test::survey::{survey, total};
 use crate::query_test::traceql::search_for;
 
 const TIMEOUT_MS: u64 = 100;
@@ -289,6 +291,34 @@ async fn a_search_goes_on_beyond_the_bound_for_archives() {
     check_bound_for_archives(120, false).await;
 }
 
+/// Adds a span to each of the first traces.
+async fn send_late(node: &TestNode, number: u8, traces: u8) {
+    let late = |trace| Sent {
+        note: "late",
+        ..span(trace, number, 1)
+    };
+    node.send(&tenant(), &Vec::from_iter((1..=traces).map(late)))
+        .await;
+}
+
+/// Counts 120 traces by their late spans, although the bound does not allow a request for each.
+async fn check_late_spans(node: &TestNode) {
+    let request = SurveyRequest::of(&search_for(r#"{ span.shop.note = "late" }"#, 1));
+    let counted = survey(&*uncached(node), &request).await;
+    assert_eq!(
+        (total(&counted).round(), counted.is_approximate),
+        (120.0, true)
+    );
+    // Traces with spans in both tiers are fetched, within a further bound.
+    send_late(node, 3, 120).await;
+    settle(&[node]).await;
+    let receipt = uncached(node).survey(request).await.unwrap().receipt;
+    assert!(
+        receipt.cold.unwrap().requests <= 200 && !receipt.is_complete(),
+        "{receipt:?}"
+    );
+}
+
 async fn check_bound_for_archives(pages: u8, is_hourly: bool) {
     let slow = SlowNodes::start(1).await;
     let node = &slow.nodes[0];
@@ -317,6 +347,11 @@ async fn check_bound_for_archives(pages: u8, is_hourly: bool) {
             next_hour(node).await;
         }
     }
+    // One page of late spans leads to all the others.
+    if !is_hourly {
+        send_late(node, 2, pages).await;
+        settle(&[node]).await;
+    }
     move_now(&node.node).await;
     set_bound(node, "cold_requests", 100).await;
     for (order, most_calls) in [(SearchOrder::Newest, 2), (SearchOrder::Slowest, 4)] {
@@ -327,6 +362,9 @@ async fn check_bound_for_archives(pages: u8, is_hourly: bool) {
         assert_eq!(searched.ids, Vec::from_iter((1..=pages).map(id)));
         assert!(searched.calls <= most_calls, "{searched:?}");
         assert!(searched.calls > 1, "{order:?} {pages}");
+    }
+    if !is_hourly {
+        check_late_spans(node).await;
     }
     slow.stop().await;
 }

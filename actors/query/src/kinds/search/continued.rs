@@ -249,10 +249,9 @@ impl ContinuedTraces {
         receipt: &mut Receipt,
         deadline: Instant,
     ) {
-        let due = Vec::from_iter(
+        let due = by_start(
             self.unjudged
-                .extract_if(.., |id, start| is_due(*id, *start))
-                .map(|(id, _)| (id, u32::MAX)),
+                .extract_if(.., |id, start| is_due(*id, *start)),
         );
         let take = |id, found: Option<FoundTrace>| {
             self.judged.insert(id);
@@ -324,6 +323,18 @@ impl ContinuedTraces {
             add_missing(&mut receipt.missing, self.missing);
         }
     }
+}
+
+/// The traces to fetch, with unknown numbers of spans. Neighbours share pages, which the cache then has.
+pub(crate) fn by_start(
+    traces: impl IntoIterator<Item = (TraceId, UnixNanos)>,
+) -> Vec<(TraceId, u32)> {
+    let sorted = BTreeSet::from_iter(traces.into_iter().map(|(id, start)| (start, id)));
+    sorted
+        .into_iter()
+        .rev()
+        .map(|(_, id)| (id, u32::MAX))
+        .collect()
 }
 
 /// Whether a filter asks for more than one span.

@@ -10,6 +10,7 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
 use spandrel_model::search::{ColdReads, FoundTrace, Receipt, SearchRequest, TraceState};
+use spandrel_model::tenancy::Limit;
 use spandrel_runtime::{Shared, Stage, TraceSpans, describe};
 use tokio::time::{Instant, timeout_at};
 
@@ -126,9 +127,10 @@ impl Fetching<'_> {
         work: impl Fn(TraceId, &Fetched) -> Result<T, Fault> + Send + Sync + 'static,
         mut take: impl FnMut(TraceId, Option<T>),
     ) {
+        // A query may call this several times, and all calls share the further time.
         let deadline = self
             .deadline
-            .max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
+            .max(Instant::now().min(self.deadline) + Duration::from_millis(COLD_BESIDE_HOT_MS));
         let work = Arc::new(work);
         let fetches = traces.into_iter().map(|(trace_id, spans)| {
             let work = Arc::clone(&work);
@@ -152,7 +154,7 @@ impl Fetching<'_> {
             }
         });
         let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
-        let mut too_large = None;
+        let (mut too_large, mut used) = (None, ColdReads::default());
         while let Some((trace_id, judged, reads, may_lack_drops)) = fetches.next().await {
             receipt.may_lack_drops |= may_lack_drops;
             if reads.requests > 0 {
@@ -171,8 +173,25 @@ impl Fetching<'_> {
                     self.coordinator.note_unfetched(receipt);
                 }
             }
+            used = used.plus(reads);
+            if self.passes_bound(used) {
+                receipt.add_reasons(self.coordinator.parts.node, [Gap::ArchiveBound.to_string()]);
+                break;
+            }
         }
         receipt.add_reasons(self.coordinator.parts.node, too_large);
+    }
+
+    /// The fetches have a bound for archives of their own, because a search may have used up the query's.
+    fn passes_bound(self, used: ColdReads) -> bool {
+        let limits = self.coordinator.local().shared.quotas.last_limits();
+        let passes = |limit, amount| {
+            limits
+                .of(self.tenant)
+                .value(limit)
+                .is_some_and(|most| amount > most)
+        };
+        passes(Limit::ColdRequests, used.requests) || passes(Limit::ColdBytes, used.bytes)
     }
 
     async fn one(

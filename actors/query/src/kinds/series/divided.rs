@@ -16,7 +16,7 @@ use super::sums::{Adder, Sums};
 use super::{Summing, range_of};
 use crate::coordinator::{Coordinator, Counted};
 use crate::coverage::Fault;
-use crate::kinds::search::continued::{ContinuedTraces, Continuing};
+use crate::kinds::search::continued::{ContinuedTraces, Continuing, by_start};
 use crate::kinds::search::fetched::{Fetched, Fetching};
 use crate::kinds::trace::Marks;
 use crate::store::{SpanSelection, SpanSink, WantedDivided, Weights};
@@ -53,8 +53,8 @@ impl Coordinator {
         };
         let mut continued =
             ContinuedTraces::ask_with(self, &question, (range.0, range), fetched_by).await;
-        let traces = std::mem::take(&mut continued.unjudged).into_keys();
-        let fetched = self.count_fetched(request, traces.collect(), fetched_by);
+        let traces = by_start(std::mem::take(&mut continued.unjudged));
+        let fetched = self.count_fetched(request, traces, fetched_by);
         let (sums, judged, receipt) = fetched.await?;
         let mut counted = count_others(judged).await?;
         counted.sums.merge(sums)?;
@@ -67,7 +67,7 @@ impl Coordinator {
     async fn count_fetched(
         &self,
         request: &SeriesRequest,
-        traces: Vec<TraceId>,
+        traces: Vec<(TraceId, u32)>,
         deadline: Instant,
     ) -> Result<(Sums, BTreeSet<TraceId>, Receipt), PortError> {
         let (selection, aggregations) = selections(request);
@@ -84,7 +84,6 @@ impl Coordinator {
         };
         let ((from, to), own) = (range_of(request), Arc::clone(&adder));
         let (mut judged, mut receipt) = (BTreeSet::new(), Receipt::empty(from, to));
-        let traces = Vec::from_iter(traces.into_iter().map(|id| (id, u32::MAX)));
         let add = move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace);
         fetching
             .all(traces, &mut receipt, add, |id, _| judged.extend([id]))

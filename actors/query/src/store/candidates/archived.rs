@@ -2,8 +2,8 @@
 //! the remaining parts are scanned, each from the first place that it can have and only when the search gets there.
 //!
 //! A search for the slowest cannot be continued in that order, because each part has traces of all durations. So unless it
-//! ends soon, it turns to the order of time. It then verifies candidates at once, skips the parts that cannot beat its results,
-//! and names the older times as missing before its time or its bound ends.
+//! ends soon, it turns to the order of time. It then verifies candidates as it passes their starts, skips the parts that
+//! cannot beat its results, and names the older times as missing before its time or its bound ends.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,8 @@ pub(crate) struct ArchivedCandidates {
     unopened: BTreeMap<(UnixNanos, u128), ListedArchive>,
     /// Parts by the highest rank that their traces can have.
     unscanned: BTreeMap<PartOrder, Unscanned>,
-    ready: BTreeSet<Cursor>,
+    /// Candidates, each with the latest start that it can have.
+    ready: BTreeMap<Cursor, UnixNanos>,
     seen: BTreeSet<TraceId>,
     /// The number of archives and of parts that the next step takes. They grow, so a page that is soon full costs few
     /// requests, and a long search runs many at once.
@@ -53,6 +54,8 @@ pub(crate) struct ArchivedCandidates {
     stopped: Option<Gap>,
     /// A search for the slowest has turned to the order of time.
     is_by_time: bool,
+    /// The share of the bound that the largest part so far takes. A candidate may need another such part.
+    part_share: f64,
     paid: Paid,
 }
 
@@ -67,22 +70,26 @@ impl ArchivedCandidates {
             unlisted: store.archives()?.needed(),
             unopened: BTreeMap::new(),
             unscanned: BTreeMap::new(),
-            ready: BTreeSet::new(),
+            ready: BTreeMap::new(),
             seen: BTreeSet::new(),
             widths: (FIRST_OPENED_ARCHIVES, 1),
             stopped: None,
             is_by_time: false,
+            part_share: 0.0,
             paid: Paid::new(&store.shared.pool),
         };
         if let Some(ids) = &request.plan.ids {
             let ids = Vec::from_iter(ids.iter().copied());
             let stored = store.step(|store| store.stored_among(ids)).await?;
-            search
-                .ready
-                .extend(stored.into_iter().map(|trace_id| Cursor {
-                    trace_id,
-                    ..Cursor::FIRST
-                }));
+            search.ready.extend(stored.into_iter().map(|trace_id| {
+                (
+                    Cursor {
+                        trace_id,
+                        ..Cursor::FIRST
+                    },
+                    request.plan.to,
+                )
+            }));
             search.unlisted.end = search.unlisted.start;
         } else {
             // No summary describes these, so none may nominate them.
@@ -97,9 +104,8 @@ impl ArchivedCandidates {
                 .iter()
                 .filter(|trace| plan.overlaps || trace.start >= plan.from);
             search.ready.extend(possible.map(|trace| {
-                request
-                    .order
-                    .place(trace.trace_id, trace.start.min(plan.to.minus(1)), u64::MAX)
+                let start = trace.start.min(plan.to.minus(1));
+                (request.order.place(trace.trace_id, start, u64::MAX), start)
             }));
         }
         Ok(search)
@@ -114,7 +120,7 @@ impl ArchivedCandidates {
             self.leave_older_times(gap, &is_wanted);
         }
         if let Some(next) = self.first_place().filter(is_wanted)
-            && self.first_ready().filter(is_wanted).is_none()
+            && self.due(1, &is_wanted).is_empty()
         {
             self.stopped.clone().map_or(Ok(()), Err)?;
             let items =
@@ -135,10 +141,8 @@ impl ArchivedCandidates {
             }
         }
         let mut candidates = Vec::new();
-        while candidates.len() < room
-            && let Some(key) = self.first_ready().filter(is_wanted)
-            && self.ready.remove(&key)
-        {
+        for key in self.due(room, &is_wanted) {
+            self.ready.remove(&key);
             candidates.extend(
                 self.seen
                     .insert(key.trace_id)
@@ -151,12 +155,22 @@ impl ArchivedCandidates {
         })
     }
 
-    /// The next candidate, unless it must wait for something unread that may come before it.
-    fn first_ready(&self) -> Option<Cursor> {
-        self.ready
-            .first()
-            .copied()
-            .filter(|first| self.is_by_time || Some(*first) == self.first_place())
+    /// The first candidates that wait for nothing unread.
+    fn due(&self, room: usize, is_wanted: IsWanted<'_>) -> Vec<Cursor> {
+        let wanted = self.ready.iter().take_while(|(place, _)| is_wanted(place));
+        if self.is_by_time {
+            // The cache has their pages then. A part with late spans would otherwise lead to pages of all times.
+            let unread = self.latest_unread(is_wanted);
+            let passed = wanted.filter(|(_, start)| Some(**start) > unread);
+            return passed.map(|(place, _)| *place).take(room).collect();
+        }
+        let unread = self.unread().into_iter().flatten().min();
+        let passed = wanted
+            .map(|(place, _)| *place)
+            .take_while(|place| unread.is_none_or(|unread| *place <= unread));
+        passed
+            .take(self.step_width(std::iter::repeat(self.part_share), room))
+            .collect()
     }
 
     /// The gap that is near, if so much of the time or of the bound is used.
@@ -189,14 +203,19 @@ impl ArchivedCandidates {
         self.unopened.keys().next_back().map(|at| at.0)
     }
 
+    fn latest_unread(&self, is_wanted: IsWanted<'_>) -> Option<UnixNanos> {
+        self.latest_unopened().max(self.latest_unscanned(is_wanted))
+    }
+
     /// Gives up all that is left to read, provided that a search for it has a shorter range than this one.
     fn leave_older_times(&mut self, gap: Gap, is_wanted: IsWanted<'_>) {
         let (from, last) = self.store.starts.clone().into_inner();
-        let latest = self.latest_unopened().max(self.latest_unscanned(is_wanted));
+        let latest = self.latest_unread(is_wanted);
         if let Some(latest) = latest.filter(|latest| (from..last).contains(latest)) {
             self.store.note_in(gap, &(from..=latest), None);
             self.unopened.clear();
             self.unscanned.retain(|at, _| at.1 > latest);
+            self.ready.retain(|_, start| *start > latest);
         }
     }
 
@@ -209,7 +228,7 @@ impl ArchivedCandidates {
     }
 
     /// Lists all archives, for a reader that scans their parts itself. Returns the candidates that no part nominates.
-    pub(super) async fn list_all(&mut self) -> Result<BTreeSet<Cursor>, Fault> {
+    pub(super) async fn list_all(&mut self) -> Result<BTreeMap<Cursor, UnixNanos>, Fault> {
         while !self.unlisted.is_empty() {
             self.list().await?;
         }
@@ -252,7 +271,7 @@ impl ArchivedCandidates {
         self.unread()
             .into_iter()
             .flatten()
-            .chain(self.ready.first().copied())
+            .chain(self.ready.keys().next().copied())
             .min()
     }
 
@@ -351,7 +370,9 @@ impl ArchivedCandidates {
             self.store
                 .share_of_part(place, 2, place.facts().page_bytes())
         });
-        keys.truncate(self.step_width(shares, self.widths.1));
+        let shares = Vec::from_iter(shares.take(self.widths.1));
+        self.part_share = shares.iter().copied().fold(self.part_share, f64::max);
+        keys.truncate(self.step_width(shares.into_iter(), self.widths.1));
         keys.iter()
             .filter_map(|at| self.unscanned.remove(at))
             .collect()

@@ -8,6 +8,7 @@ pub(crate) mod local;
 pub(crate) mod parts;
 pub(crate) mod planned;
 pub(crate) mod sampled;
+mod sampled_part;
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -74,9 +74,12 @@ impl Unscanned {
     }
 }
 
+/// The place of a candidate, and the latest start that its trace can have.
+pub(super) type Nominated = (Cursor, UnixNanos);
+
 /// The verdict of a summary.
 struct Judged {
-    place: Cursor,
+    place: Nominated,
     /// `None` if the trace may have more spans than its summary knows of.
     span_count: Option<u32>,
     /// It is a candidate if this part has a matching span of it.
@@ -186,7 +189,7 @@ impl PartFilter {
         part: &mut Unscanned,
         piece: Piece,
         loaded: &Loaded,
-    ) -> Result<Option<Vec<Cursor>>, Gap> {
+    ) -> Result<Option<Vec<Nominated>>, Gap> {
         let mut places = Vec::new();
         if piece == Piece::Summaries {
             let is_decided =
@@ -217,10 +220,13 @@ impl PartFilter {
                         judged.if_here.then_some(judged.place)
                     }
                     // The fragment has no summary, so the start of its trace is not known yet.
-                    None => part.shards.contains(shard).then_some(Cursor {
-                        rank: part.rank,
-                        trace_id,
-                    }),
+                    None => part.shards.contains(shard).then_some((
+                        Cursor {
+                            rank: part.rank,
+                            trace_id,
+                        },
+                        part.latest,
+                    )),
                 });
             }
             part.judged.retain(|key, one| {
@@ -276,9 +282,12 @@ impl PartFilter {
                 summary.duration_nanos()
             };
             let judged = Judged {
-                place: request
-                    .order
-                    .place(summary.trace_id, summary.start, duration),
+                place: (
+                    request
+                        .order
+                        .place(summary.trace_id, summary.start, duration),
+                    summary.start,
+                ),
                 span_count: (!summary.truncated).then_some(summary.span_count),
                 if_here: answer != Answer::No || (is_wanted && by_value),
                 if_elsewhere: (answer != Answer::No && (crosses || part.lead == Lead::Summaries))

@@ -1,24 +1,24 @@
 //! The candidates of a survey in archives: all, or a sample that fits its plan, its time and its bound.
 //!
-//! A sample takes some parts of each column, and some traces of each part. It would meet a trace with several parts more
-//! often than others, so a trace counts only for the last of its parts that the sample could have taken.
+//! A sample takes some parts of each column, and some traces of each part.
 
 #![allow(clippy::cast_precision_loss)] // numbers of archives, parts and traces
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::Cursor;
 use spandrel_model::series::Steps;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_storage::index::covers;
 use tokio::time::Instant;
 
+use super::Candidate;
 use super::archived::ArchivedCandidates;
 use super::parts::{PartFilter, Unscanned};
 use super::planned::PlannedSearch;
-use super::{Candidate, Origin};
+use super::sampled_part::PartReader;
 use crate::coverage::{Fault, Gap};
 use crate::limits::{
     BOUND_ROUND_SHARE, COLD_REQUESTS_AT_ONCE, EXAMINED_PER_PART, PLANNED_ITEM_BYTES,
@@ -28,13 +28,13 @@ use crate::paid::Paid;
 use crate::store::Store;
 use crate::store::allowance::{Allowance, BoundUse, TimeUse, fitting};
 use crate::store::archives::parts::{Loaded, Piece, Place, PlaceKey};
-use crate::store::sample::{Pending, columns_of, spans_of, spread, thin};
+use crate::store::sample::{Pending, columns_of, spans_of, thin};
 
-/// A candidate, with the number of traces that it stands for.
-type Weighted = (Candidate, f64);
+/// A candidate, with the number of traces that it stands for. That is 0 if others stand for it.
+pub(super) type Weighted = (Candidate, f64);
 
 /// A part, with about the share of the bound that it takes.
-type PendingPart = Pending<(Unscanned, f64)>;
+pub(super) type PendingPart = Pending<(Unscanned, f64)>;
 
 /// A running survey of archives.
 pub(crate) struct SampledCandidates {
@@ -53,7 +53,7 @@ pub(crate) struct SampledCandidates {
     seen: BTreeSet<TraceId>,
     /// The parts that were read before it became a sample.
     unsampled: Arc<BTreeSet<PlaceKey>>,
-    /// It has left out a part.
+    /// It takes only some traces of each further part, and may have left out parts.
     pub(crate) is_sample: bool,
     paid: Paid,
 }
@@ -69,7 +69,7 @@ impl SampledCandidates {
             return Ok(None);
         }
         let mut search = ArchivedCandidates::start(store, request).await?;
-        let named = search.list_all().await?.into_iter();
+        let named = search.list_all().await?.into_keys();
         let parts = |examined: u64| {
             usize::try_from(examined / EXAMINED_PER_PART)
                 .unwrap_or(usize::MAX)
@@ -112,6 +112,7 @@ impl SampledCandidates {
             .ready
             .split_off(self.ready.len().saturating_sub(VERIFIED_TOGETHER));
         group.retain(|(one, _)| self.seen.insert(one.key.trace_id));
+        self.is_sample |= group.extract_if(.., |(_, weight)| *weight == 0.0).count() > 0;
         Ok(Some(group))
     }
 
@@ -121,17 +122,11 @@ impl SampledCandidates {
         let archives = self.search.archives_left();
         let parts = self.search.take_parts().await?;
         let opened = archives - self.search.archives_left();
-        let plan = &self.search.filter.request.plan;
-        let pages = u64::from(!plan.is_whole || !covers(plan, &|_| false));
         self.parts = Vec::from_iter(parts.into_iter().map(|part| {
-            let (place, facts) = (&part.place, part.place.facts());
-            let summaries = place
-                .head
-                .summaries_request(place.part..=place.part, 0)
-                .map_or(0, |it| it.bytes());
-            let share =
-                self.store
-                    .share_of_part(place, 1 + pages, summaries + pages * facts.page_bytes());
+            let (share, facts) = (
+                share_of(&self.store, &self.search.filter, &part.place),
+                part.place.facts(),
+            );
             Pending {
                 starts: facts.span_starts.clone(),
                 spans: facts.spans,
@@ -167,10 +162,14 @@ impl SampledCandidates {
             spans_of(&self.parts),
             self.parts.iter().map(|one| one.page.1).sum(),
         );
-        let allowed = [
-            time.allowance(self.read_spans, || spans),
-            bound.allowance(&self.store, spans, estimate),
-        ];
+        let mut in_time = self
+            .parts_left
+            .and(time.allowance(self.read_spans, || spans));
+        // Taking fewer traces of each part saves most of the time, and leaves the columns even.
+        if !self.is_sample && self.seen.len() > 2 * SAMPLED_PART_TRACES * self.read_parts {
+            self.is_sample = in_time.take().is_some();
+        }
+        let allowed = [in_time, bound.allowance(&self.store, spans, estimate)];
         if let Some(allowed) = self.parts_left.and(Allowance::least(allowed)) {
             self.thin(allowed);
         }
@@ -201,7 +200,9 @@ impl SampledCandidates {
     async fn read_round(&mut self) -> Result<(), Fault> {
         self.store.check_time()?;
         let (round, mut loaded) = (self.next_round(), Loaded::default());
-        let room = BOUND_ROUND_SHARE / 2.0 / round.len() as f64;
+        let all = self.read_parts + round.len() + self.parts.len() + self.search.archives_left();
+        let room = (BOUND_ROUND_SHARE / round.len() as f64).max(1.0 / all as f64) / 2.0;
+        let room = self.parts_left.map_or(f64::INFINITY, |_| room);
         let mut parts = Vec::from_iter((self.read_parts..).zip(round));
         self.read_parts += parts.len();
         for piece in [Piece::Summaries, Piece::Page] {
@@ -236,8 +237,25 @@ impl SampledCandidates {
                 }
             }
         }
+        // Neighbours in time share pages.
+        self.ready.sort_by_key(|(one, _)| Reverse(one.key));
         Ok(())
     }
+}
+
+/// About the share of the bound that a part takes.
+pub(super) fn share_of(store: &Store, filter: &PartFilter, place: &Place) -> f64 {
+    let plan = &filter.request.plan;
+    let pages = u64::from(!plan.is_whole || !covers(plan, &|_| false));
+    let summaries = place
+        .head
+        .summaries_request(place.part..=place.part, 0)
+        .map_or(0, |it| it.bytes());
+    store.share_of_part(
+        place,
+        1 + pages,
+        summaries + pages * place.facts().page_bytes(),
+    )
 }
 
 /// A share of the time and the bound that are left.
@@ -250,106 +268,4 @@ fn uses_of(store: &Store, share: f64, read_spans: u64) -> (TimeUse, BoundUse) {
         TimeUse::new(now, now + left.mul_f64(share), read_spans),
         BoundUse::new(store, share),
     )
-}
-
-/// Reads the candidates of one part.
-struct PartReader<'a> {
-    store: &'a Store,
-    filter: &'a PartFilter,
-    loaded: &'a Loaded,
-    unsampled: &'a BTreeSet<PlaceKey>,
-    /// The position of the part among those that are read.
-    number: usize,
-    /// The share of the bound that the other parts of its traces may take in a sample.
-    room: f64,
-}
-
-impl PartReader<'_> {
-    /// `None` if that takes its page.
-    fn candidates(
-        &self,
-        pending: &mut PendingPart,
-        piece: Piece,
-    ) -> Result<Option<Vec<Weighted>>, Fault> {
-        let (part, share) = &mut pending.page;
-        let Some(mut places) = self.filter.scan(self.store, part, piece, self.loaded)? else {
-            return Ok(None);
-        };
-        let candidate = |key| Candidate::archived(self.store, key);
-        if !part.is_sampled {
-            return Ok(Some(
-                places
-                    .into_iter()
-                    .map(|key| (candidate(key), 1.0))
-                    .collect(),
-            ));
-        }
-        places.sort_unstable();
-        places.dedup();
-        let mut by_first_part = BTreeMap::<_, Vec<Weighted>>::new();
-        for (key, weight) in self.choose(&part.place, places)? {
-            let located = self.store.locate(&candidate(key))?;
-            let order = |place: &Place| (place.bucket(), place.key());
-            let is_later = |other: &Place| {
-                order(other) > order(&part.place)
-                    && self.filter.admits(other.facts())
-                    && self.filter.may_have_values(other)
-                    && !self.unsampled.contains(&other.key())
-            };
-            if !located.parts.iter().any(is_later) {
-                let other = located
-                    .parts
-                    .iter()
-                    .map(order)
-                    .filter(|it| *it != order(&part.place))
-                    .min();
-                let candidate = Candidate {
-                    origin: Origin::Sampled(Box::new(located)),
-                    ..candidate(key)
-                };
-                by_first_part
-                    .entry(other)
-                    .or_default()
-                    .push((candidate, weight * pending.factor));
-            }
-        }
-        // A page of late spans can lead to all other pages of its hour, so the traces of some of these stand for all.
-        let mut found = by_first_part.remove(&None).unwrap_or_default();
-        let weight =
-            |groups: &[Vec<Weighted>]| groups.iter().flatten().map(|one| one.1).sum::<f64>();
-        let groups = Vec::from_iter(by_first_part.into_values());
-        let (all, most) = (
-            weight(&groups),
-            fitting(groups.iter().map(|_| *share), self.room),
-        );
-        let groups = spread(groups, most, self.number);
-        let factor = all / weight(&groups);
-        found.extend(
-            groups
-                .into_iter()
-                .flatten()
-                .map(|(one, weight)| (one, weight * factor)),
-        );
-        Ok(Some(found))
-    }
-
-    /// Some failed traces and some others, each evenly by their durations, with the numbers that they stand for.
-    fn choose(&self, part: &Place, mut places: Vec<Cursor>) -> Result<Vec<(Cursor, f64)>, Gap> {
-        let mut known = BTreeMap::new();
-        if places.len() > SAMPLED_PART_TRACES {
-            let summaries = self.loaded.summaries(part)?.into_iter();
-            known.extend(
-                summaries.map(|one| (one.trace_id, (one.error_count > 0, one.duration_nanos()))),
-            );
-        }
-        let facts = |place: &Cursor| known.get(&place.trace_id).copied().unwrap_or_default();
-        places.sort_by_cached_key(facts);
-        let mut chosen = Vec::new();
-        for side in places.chunk_by(|one, next| facts(one).0 == facts(next).0) {
-            let some = spread(side.to_vec(), SAMPLED_PART_TRACES, self.number);
-            let weight = side.len() as f64 / some.len() as f64;
-            chosen.extend(some.into_iter().map(|place| (place, weight)));
-        }
-        Ok(chosen)
-    }
 }

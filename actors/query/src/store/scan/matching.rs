@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::counter::Counter;
-use super::pages::Times;
+use super::pages::CountedTimes;
 use super::{Effort, Scan, SpanSelection, SpanSink, Weights};
 use crate::coverage::Fault;
 use crate::limits::{MAX_MET_TRACES, MET_SPAN_NANOS, SPAN_NANOS};
@@ -79,7 +79,7 @@ impl Store {
             },
         };
         let listing = Task::new(self, Scan::new(self, selection, self.starts.clone())?);
-        listing.list_pages(Times::OfSummaries).await?;
+        listing.list_pages(CountedTimes::OfSummaries).await?;
         let scan = Arc::new(listing.into_state()?);
         let new_sink = || Collector::new(self);
         let first = Task::new(self, Counter::new(&scan, new_sink()?)?);

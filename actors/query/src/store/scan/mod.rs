@@ -51,7 +51,7 @@ use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
 use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
 use self::journal::{JournalScan, LiveSpans};
-use self::pages::Times;
+use self::pages::CountedTimes;
 use self::sums::PagesWith;
 use self::traces::Scattered;
 use super::Store;
@@ -280,7 +280,7 @@ impl Scan {
         let reach = store.starts.start().minus(around)..=store.starts.end().plus(around);
         let first = store.first_bucket(*reach.start());
         let task = Task::new(store, Self::new(store, selection, reach)?);
-        let blocks = task.list_pages(Times::OfSpans).await?;
+        let blocks = task.list_pages(CountedTimes::OfSpans).await?;
         if store.open_archives(first).await.is_some() {
             let listed = task
                 .step(move |scan, _| Ok(scan.list_archives(&blocks)?))

@@ -16,13 +16,13 @@ use crate::store::task::Task;
 
 /// The times by which a scan counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Times {
+pub(super) enum CountedTimes {
     OfSpans,
     /// These have the arrival of a span from the far future, so its page is needed although it lies beyond the range.
     OfSummaries,
 }
 
-impl Times {
+impl CountedTimes {
     fn has_arrivals(self, store: &Store, bucket: Bucket, starts: &Starts) -> bool {
         self == Self::OfSummaries && store.is_far_ahead(bucket, starts)
     }
@@ -30,7 +30,7 @@ impl Times {
 
 impl Task<Scan> {
     /// Takes the snapshot, one block a step. Returns the blocks that the scan relies on.
-    pub(super) async fn list_pages(&self, times: Times) -> Result<Vec<BlockInfo>, Fault> {
+    pub(super) async fn list_pages(&self, times: CountedTimes) -> Result<Vec<BlockInfo>, Fault> {
         let blocks = self
             .step(|_, store| Ok(store.blocks(*store.starts.start())?))
             .await?;
