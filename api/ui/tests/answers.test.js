@@ -1,4 +1,4 @@
-// Checks that the responses of the real program have the types that the pages expect.
+// Checks the hand-written types of the pages against the real program. The others come from the OpenAPI file.
 
 import { execFile } from "node:child_process";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -8,44 +8,17 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { setStage } from "./support/stage.js";
-import {
-  checkout,
-  clockAhead,
-  lateJob,
-  linkedFlow,
-  paidCheckout,
-  unlinkedConsumer,
-} from "./support/traces.js";
+import { checkout } from "./support/traces.js";
 
 const UI = fileURLToPath(new URL("..", import.meta.url));
 
-const [failed, paid] = [checkout(), paidCheckout()];
-const [job, flow] = [lateJob(), linkedFlow()];
-const traces = [failed, paid, job, flow, clockAhead(), unlinkedConsumer()];
-const stage = setStage({ spans: traces.flatMap(({ spans }) => spans) });
+const { traceId, spans } = checkout();
+const stage = setStage({ spans });
 
-const [id, span] = [failed.traceId, failed.spans[0].spanId];
-const SPANS = encodeURIComponent(
-  "{ status = error } | by(kind) | count() > 0 | select(statusMessage)",
-);
-const SERIES = encodeURIComponent("{ status = error } | rate() by (name)");
 const KEEP_ALL = "policies: [{name: all, type: always_sample}]";
 /** The path of each request, the file and the name of its response type, and the body of a POST. */
 const ANSWERS = [
-  [`/v1/traces/${id}/outline`, "lib/types.js", "TraceOutline"],
-  [`/v1/traces/${job.traceId}/outline`, "lib/types.js", "TraceOutline"],
-  [`/v1/traces/${flow.audit.traceId}/flow`, "flow/types.js", "Flow"],
-  ["/v1/doctor?settled=true", "doctor/findings.js", "Diagnosis"],
-  [`/v1/traces/${id}/spans?span=${span}`, "lib/types.js", "SpansAnswer"],
-  [`/v1/traces/compare?a=${id}&b=${paid.traceId}`, "compare/table.js", "Comparison"],
-  [`/v1/traces/${id}/find?text=psp-b`, "lib/types.js", "FoundSpans"],
-  ["/v1/traces/search?selected=failed&failures=true", "lib/types.js", "SearchAnswer"],
-  [`/v1/traces/search?q=${SPANS}`, "lib/types.js", "SearchAnswer"],
-  ["/v1/query/read?text=payment-service", "lib/types.js", "Reading"],
-  ["/v1/query/complete?q=%7Bsta&at=4", "lib/types.js", "Completion"],
-  [`/v1/query/series?q=${SERIES}&last=5m&step=1m`, "lib/types.js", "SeriesAnswer"],
-  ["/v1/traces/distribution?last=15m", "lib/types.js", "Distribution"],
-  ["/v1/traces/differences?last=15m", "search/types.js", "Differences"],
+  [`/v1/traces/${traceId}/spans?span=${spans[0].spanId}`, "lib/types.js", "SpansAnswer"],
   ["/v1/sampling/outcomes", "sampling/outcomes.js", "Outcomes"],
   ["/v1/sampling/try", "sampling/result.js", "DryRun", { yaml: KEEP_ALL }],
   ["/v1/admin/policy", "sampling/apply.js", "Policy"],
@@ -80,6 +53,7 @@ test("what the program answers is what the pages expect", async () => {
       return `const answer${at} = ${sample};\nexport const checked${at}: ${expected} = answer${at};\n`;
     }),
   );
+  await promisify(execFile)("npm", ["run", "types"], { cwd: UI });
   const directory = await mkdtemp(join(tmpdir(), "spandrel-answers-"));
   try {
     const settings = { extends: join(UI, "tsconfig.json"), include: ["answers.ts"] };

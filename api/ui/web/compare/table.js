@@ -5,21 +5,11 @@ import { count, counted, duration } from "../lib/format.js";
 import { spanAddress } from "../lib/span.js";
 import { shapeOf, Tree } from "../lib/tree.js";
 
-/** @typedef {{ count: number, totalNanos: number, ownNanos: number, errors: number, exampleSpan: string }} Side */
-/** @typedef {{ depth: number, service: string, name: string, kind: number, a: Side | null, b: Side | null }} MergedRow */
-/**
- * @typedef {object} Head
- * @property {string} traceId
- * @property {string} startTime
- * @property {number} durationNanos
- * @property {string} rootService
- * @property {string} rootName
- * @property {number} spanCount
- * @property {number} errorCount
- * @property {string[]} [cutBy]
- * @property {import("../lib/types.js").FailedSpan} [failedIn]
- */
-/** @typedef {{ a: Head, b: Head, summary: string | null, rows: MergedRow[] }} Comparison */
+/** @typedef {import("../lib/types.js").Schemas} Schemas */
+/** @typedef {Schemas["TraceComparison"]} Comparison */
+/** @typedef {Schemas["ComparedTrace"]} Head */
+/** @typedef {Schemas["ComparedRow"]} MergedRow */
+/** @typedef {Schemas["OperationTotals"]} Side */
 
 /** A row differs if its own time differs by this share of the longer trace. */
 const NOTABLE_SHARE = 0.03;

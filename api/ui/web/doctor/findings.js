@@ -5,27 +5,9 @@ import { element, foreign, oneLine } from "../lib/dom.js";
 import { counted, duration } from "../lib/format.js";
 import { spanAddress } from "../lib/span.js";
 
-/**
- * @typedef {object} Finding
- * @property {string} check
- * @property {"error" | "warning"} severity
- * @property {string} service
- * @property {string} peer
- * @property {number} spans
- * @property {string} message
- * @property {string} fix
- * @property {{ traceId: string, spanId: string, otherTraceId?: string }[]} examples
- * @property {number} [skewMs]
- */
-
-/**
- * @typedef {object} Diagnosis the answer of `/v1/doctor` (`api/src/dto/doctor.rs`)
- * @property {number} examinedTraces
- * @property {boolean} isSample
- * @property {Finding[]} findings
- * @property {string[]} hints
- * @property {import("../lib/types.js").Receipt} receipt
- */
+/** @typedef {import("../lib/types.js").Schemas} Schemas */
+/** @typedef {Schemas["Finding"]} Finding */
+/** @typedef {Schemas["DoctorResponse"]} Diagnosis */
 
 /**
  * "Nothing is wrong" is said only if all traces of the range were read.

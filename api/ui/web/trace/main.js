@@ -25,7 +25,7 @@ async function load() {
   try {
     /** @type {import("../lib/types.js").TraceOutline} */
     const answer = await ask(address(`/v1/traces/${traceId}/outline`));
-    const isNew = shown?.spanCount !== answer.spanCount || shown.state !== answer.state;
+    const isNew = shown?.spanCount !== answer.spanCount || shown?.state !== answer.state;
     if (isNew) view.show(new Outline(answer));
     // The flow takes a search, so it is not asked for with each new span.
     if (shown?.state !== answer.state) showNeighbours(answer);
