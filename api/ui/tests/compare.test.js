@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { flush } from "./support/counts.js";
 import { order, spansOf } from "./support/flask_shop.js";
+import { newTraceId } from "./support/otlp.js";
 import { setStage } from "./support/stage.js";
 import { checkout, FAILED_SPAN } from "./support/traces.js";
 
@@ -43,4 +45,28 @@ test("the usual trace is chosen by weight, and the failure is named", () =>
     await page
       .getByRole("heading", { name: /^B failed first in worker .*: ValueError: user 7/ })
       .waitFor();
+  }));
+
+test("the version before is offered, and the time range stays", () =>
+  stage.withPage(async (page) => {
+    const spans = [1, 2, 3, 3, 3, 3].map((version, at) => ({
+      traceId: newTraceId(),
+      service: "desk",
+      name: "search",
+      startMs: Date.now() - 60_000 + at * 1000,
+      durationMs: version * 100,
+      resource: { "service.version": `v${version}` },
+    }));
+    await stage.send(spans);
+    await flush(stage.programs[0]);
+    await page.route(/traces\/search/, async (route) => {
+      const body = await (await route.fetch()).text();
+      await route.fulfill({ body: body.replaceAll('"open"', '"kept"') });
+    });
+    await page.goto(`/trace/${spans[5].traceId}?last=6h`);
+    await page.getByRole("link", { name: "Compare" }).click();
+    await page.getByRole("link", { name: "Compare with a usual trace of version v2" }).click();
+    await page.getByText("B ran on desk v3. A is a usual trace of version v2.").waitFor();
+    await page.getByText("Trace A desk search 200 ms").waitFor();
+    assert.match(page.url(), /last=6h/);
   }));

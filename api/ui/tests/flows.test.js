@@ -110,7 +110,7 @@ test("a trace that is kept as linked says so, and does without its neighbours", 
 test("the search page keeps and shows the condition on links", () =>
   stage.withPage(async (page) => {
     await page.goto(`/?linkedTo=${mail.traceId}`);
-    const found = page.locator("#list > li");
+    const found = page.locator("#list tbody");
     await found.getByText("record").waitFor();
     assert.equal(await found.count(), 1);
     await page.getByText(`Links to ${mail.traceId}`).waitFor();
@@ -125,32 +125,32 @@ test("a search lists traces that the heat map does not count, as those kept as l
   stage.withPage(async (page) => {
     await rewrite(page, /\/distribution\?/, () => ({ traces: 0, failed: 0, cells: [] }));
     await page.goto("/?service=audit");
-    await page.locator("#list > li").getByText("record").first().waitFor();
+    await page.locator("#list tbody").getByText("record").first().waitFor();
   }));
 
 test("the doctor names a fault with its fix, and tells health from ignorance", () =>
   stage.withPage(async (page) => {
     const verdict = (name) => page.getByRole("heading", { name, exact: true }).waitFor();
     await page.goto("/doctor?service=nobody");
-    await verdict("Nothing was examined");
+    await verdict("No traces to check");
     await page.getByLabel("All spans are sent").check();
     await page.getByLabel("Only traces of this service").fill("audit");
     await page.keyboard.press("Enter");
-    await verdict("Nothing is wrong");
+    await verdict("No gaps in the instrumentation");
     assert.deepEqual(parameter(page, "service"), ["nobody", "audit"]);
 
     await page.goto("/doctor?settled=true&service=shop&limit=1");
-    await verdict("Nothing is wrong in this sample");
+    await verdict("No gaps in the instrumentation of this sample");
     await rewrite(page, /\/v1\/doctor/, ({ receipt }) => {
       const missing = [{ ...receipt, node: "2", reason: "it is down" }];
       return { receipt: { ...receipt, complete: false, missing } };
     });
     await page.getByRole("button", { name: "Refresh" }).click();
-    await verdict("No findings, but not all traces could be examined");
+    await verdict("No findings, but not all traces could be checked");
     await page.getByText(/Incomplete\. node 2/).waitFor();
 
     await page.goto("/doctor?settled=true&service=importer");
-    await verdict("1 error");
+    await verdict("1 error in the instrumentation");
     const finding = page.getByRole("listitem").filter({ hasText: "unlinked_consumer" });
     assert.match(await finding.textContent(), /importer.*Fix: \w/);
     await finding.getByRole("link", { name: unlinked.traceId.slice(0, 8) }).click();

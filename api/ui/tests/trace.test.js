@@ -42,7 +42,7 @@ test("a span that ends decades ahead is drawn as long as a search says", () =>
     await open(page, { traceId, spans: [span] });
     const facts = await page.locator("#facts").textContent();
     assert.match(facts, /^[\d.]+\s(s|min)/);
-    assert.match(facts, /more than a day ahead are drawn as searches count them: 1 span/);
+    assert.match(facts, /clock of 1 span was over a day ahead/);
   }));
 
 test("a trace that a limit has cut names the limit, also in a comparison", () =>

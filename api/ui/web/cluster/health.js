@@ -61,8 +61,7 @@ function allIsWell({ nodes, effectiveReplication }) {
   if (nodes.length === 1) {
     return {
       text: "The node is up.",
-      advice:
-        "It is alone, so each shard has one replica. Another node joins with a token of this one:",
+      advice: "It is alone, so each shard has one replica. To add a node, create a token for it:",
       command: "spandrel token create --join",
       isBad: false,
     };
@@ -86,7 +85,7 @@ function noMajority({ asked, nodes }, since) {
   return {
     text: since ? "Most of the nodes that vote cannot be reached." : "The cluster has no leader.",
     advice:
-      `${cause}, so the table shows the last that it knew. No other node takes over a shard, and settings cannot be changed. ` +
+      `${cause}, so the table shows the last known state. No other node takes over a shard, and settings cannot be changed. ` +
       `Do not stop another node.${names ? ` Start ${names} again, or check the network.` : ""}`,
     isBad: true,
   };
@@ -151,7 +150,7 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
   }
   if (lackingCopies > 0 && !nodes.some((node) => node.lostBlocks)) {
     const text = "Older data is being copied.";
-    const advice = `${has(lackingCopies, "piece")} fewer than ${copies(effectiveReplication)}. It ends by itself.`;
+    const advice = `${has(lackingCopies, "piece")} fewer than ${copies(effectiveReplication)}. No action is needed.`;
     found.push({ text, advice, isBad: false });
   }
   return found;

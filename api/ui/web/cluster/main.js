@@ -2,7 +2,7 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
-import { byId, element, fill, foreign } from "../lib/dom.js";
+import { byId, element, fill, foreign, prose } from "../lib/dom.js";
 import { count, counted, duration, size, timeAndAge, timeOfDay, ZONE } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
@@ -45,11 +45,11 @@ async function follow() {
       /** @type {Status} */
       const status = await ask(address("/v1/status"));
       draw(cluster, status);
-      seen = ` What follows was so at ${timeOfDay(Date.now()).slice(0, 8)} ${ZONE}.`;
+      seen = ` The figures below are from ${timeOfDay(Date.now()).slice(0, 8)} ${ZONE}.`;
     } catch (error) {
       if (isAbort(error)) return;
       const advice = element("p", {}, `The page asks again every two seconds.${seen}`);
-      fill(byId("sentence"), element("span", { class: "error" }, `✗ ${message(error)}`));
+      fill(byId("sentence"), element("span", { class: "error" }, "✗ ", prose(message(error))));
       fill(byId("advice"), advice);
     }
     await pause(REFRESH_MS);
@@ -96,7 +96,7 @@ function ofNode(status) {
   }
   if (status.pressure >= 4) {
     const advice =
-      "Its memory is used up; clients send again. Give it more by --memory, or add a node.";
+      "Its memory is used up, so clients have to retry. Give it more with `--memory`, or add a node.";
     return [{ text: `Node ${status.node} refuses spans.`, advice, isBad: true }];
   }
   if (status.expiryPausedBecause) {
@@ -114,9 +114,7 @@ function heading({ text, isBad }) {
 /** @param {Finding} finding */
 function explanation({ advice, command }) {
   const nodes = [];
-  // The node's messages put commands between backticks.
-  const parts = advice?.split("`").map((part, at) => (at % 2 ? element("code", {}, part) : part));
-  if (parts) nodes.push(element("p", {}, ...parts));
+  if (advice) nodes.push(element("p", {}, prose(advice)));
   if (command) nodes.push(element("pre", {}, command));
   return nodes;
 }
@@ -128,7 +126,7 @@ function table({ nodes, asked }) {
     "State",
     "Raft role",
     "Version",
-    "Heard",
+    "Last heard",
     "Primary of",
     "In-sync",
     "Joining",

@@ -2,7 +2,7 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
-import { byId, element, fill, foreign } from "../lib/dom.js";
+import { byId, element, fill, foreign, prose } from "../lib/dom.js";
 import { count, counted, dayAndTime, sentence, size, ZONE } from "../lib/format.js";
 
 /**
@@ -49,7 +49,7 @@ export async function followStorage(report) {
       report(storage.error && sentence(storage.error));
     } catch (error) {
       if (isAbort(error)) return;
-      fill(byId("cold"), `The storage is not known: ${message(error)}`);
+      fill(byId("cold"), "The storage figures could not be loaded: ", prose(message(error)));
       fill(byId("disks"));
       pauseMs = RETRY_MS;
     }
@@ -71,7 +71,7 @@ function summary(storage) {
     foreign(url),
     ` has ${size(Number(bytes))} in ${content}.`,
     before ? ` The hours before ${before} ${ZONE} have moved.` : null,
-    ...storage.warnings.map((warning) => ` ${sentence(warning)}`),
+    ...storage.warnings.map((warning) => prose(` ${sentence(warning)}`)),
   ];
 }
 
@@ -89,7 +89,7 @@ function table(nodes) {
     "Hot",
     "Cold, local",
     "Free",
-    "Growth a day",
+    "Daily growth",
     "Disk lasts",
     "Waiting hours",
   ];

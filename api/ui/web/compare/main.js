@@ -3,16 +3,21 @@
 
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
-import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, inputById, oneLine, prose } from "../lib/dom.js";
 import { counted, duration, sentence, timeAndAge } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
+import { placeLinks } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
+import { around } from "../trace/range.js";
+import { versionsBefore } from "./before.js";
 import { Table } from "./table.js";
-import { usualTrace } from "./usual.js";
+import { isHealthy, usualTrace } from "./usual.js";
 
 /** Number of traces among which a typical one is searched. In an incident most kept ones are slow or failed. */
 const CANDIDATES = 1000;
+/** They start at most this long before or after B, because usual durations change during a day. */
+const NEAR_MS = 1_800_000;
 
 class ComparePage {
   constructor() {
@@ -27,6 +32,7 @@ class ComparePage {
     for (const side of ["a", "b"]) inputById(side).value = query.get(side) ?? "";
     byId("choose").addEventListener("submit", (event) => {
       event.preventDefault();
+      setParameters({ via: null });
       this.load();
     });
     byId("swap").addEventListener("click", () => {
@@ -39,7 +45,7 @@ class ComparePage {
       this.table?.change(act);
     listen([
       { keys: ["ArrowDown", "j"], does: "next row", press: change((tree) => tree.move(1)) },
-      { keys: ["ArrowUp", "k"], does: "row before", press: change((tree) => tree.move(-1)) },
+      { keys: ["ArrowUp", "k"], does: "previous row", press: change((tree) => tree.move(-1)) },
       {
         keys: ["ArrowLeft"],
         does: "fold, or go to the caller",
@@ -74,30 +80,39 @@ class ComparePage {
    */
   async findUsual(query) {
     const [service, operation] = [query.get("service"), query.get("operation")];
-    const [from, to] = [query.get("from"), query.get("to")];
+    const at = Date.parse(query.get("at") ?? "");
+    // Addresses of earlier releases have `from` and `to` instead.
+    const [from, to] = at
+      ? [at - NEAR_MS, at + NEAR_MS].map((time) => new Date(time).toISOString())
+      : [query.get("from"), query.get("to")];
     const limit = String(CANDIDATES);
     fill(byId("message"), "Looking for a usual trace of the same operation…");
     try {
       /** @type {import("../lib/types.js").SearchAnswer} */
       const answer = await ask(
-        address("/v1/traces/search", { service, operation, from, to, limit }),
+        address("/v1/traces/search", {
+          service,
+          operation: query.get("via") ?? operation,
+          from,
+          to,
+          limit,
+        }),
       );
       const healthy = answer.traces
-        .filter((trace) => trace.errorCount === 0 && trace.traceId !== query.get("b"))
-        .filter((trace) => trace.rootOperation === operation && trace.state !== "open")
-        .filter((trace) => trace.rootService === service);
+        .filter((trace) => isHealthy(trace) && trace.traceId !== query.get("b"))
+        .filter((trace) => trace.rootOperation === operation && trace.rootService === service);
       const usual = usualTrace(healthy);
       if (!usual) {
         const none =
-          "No healthy trace of this operation was found near it. Paste the id of one as A.";
+          "No healthy trace of this operation was found around that time. Paste the id of one as A.";
         fill(byId("message"), none);
         inputById("a").focus();
         return;
       }
       inputById("a").value = usual.traceId;
-      setParameters({ service: null, operation: null, from: null, to: null });
+      setParameters({ service: null, operation: null, at: null });
       const among = counted(healthy.length, "healthy trace");
-      await this.load(`A is the median of ${among}, weighted by the traces that each stands for.`);
+      await this.load(`A is a usual trace: the median of ${among}, corrected for sampling.`);
     } catch (error) {
       showError(error);
     }
@@ -108,6 +123,7 @@ class ComparePage {
     const [a, b] = ["a", "b"].map((side) => inputById(side).value.trim());
     setParameters({ a, b });
     fill(byId("message"), "Comparing…");
+    fill(byId("before"));
     this.loading.abort();
     this.loading = new AbortController();
     const { signal } = this.loading;
@@ -118,6 +134,9 @@ class ComparePage {
       drawSummary(comparison, choice);
       byId("rows").hidden = false;
       this.table = new Table(comparison);
+      // The comparison is of use without these offers.
+      const offers = await versionsBefore(comparison, signal).catch(() => []);
+      if (!signal.aborted) fill(byId("before"), ...offers);
     } catch (error) {
       if (isAbort(error)) return;
       byId("rows").hidden = true;
@@ -158,7 +177,7 @@ function failure(letter, { traceId, failedIn }) {
 
 /** @param {unknown} error */
 function showError(error) {
-  fill(byId("message"), element("span", { class: "error" }, sentence(message(error))));
+  fill(byId("message"), element("span", { class: "error" }, prose(sentence(message(error)))));
 }
 
 /**
@@ -167,13 +186,13 @@ function showError(error) {
  */
 function describe(letter, head) {
   const href = address(`/trace/${head.traceId}`);
-  const name = `${oneLine(head.rootService)} ${oneLine(head.rootName)}`;
   const facts = `${duration(head.durationNanos)} · ${counted(head.spanCount, "span")} · ${counted(head.errorCount, "error")} · ${timeAndAge(head.startTime, Date.now())}`;
   return element(
     "span",
     { class: "side" },
-    `${letter} `,
-    element("a", { href }, foreign(name)),
+    element("a", { href }, `Trace ${letter}`),
+    " ",
+    ...around(head, placeLinks(head.rootService, head.rootName)),
     ` ${facts}`,
     head.cutBy ? ` · cut by ${head.cutBy.join(" and ")}` : null,
   );

@@ -2,6 +2,9 @@
 
 /** @typedef {import("../lib/types.js").FoundTrace} FoundTrace */
 
+/** @param {FoundTrace} trace */
+export const isHealthy = ({ errorCount, state }) => errorCount === 0 && state !== "open";
+
 /**
  * The trace of median duration among all that were received. Tail sampling favours slow traces, so one that was kept
  * with the probability 0.05 counts as 20. Linked traces have the probability 0, and count only if there are no others.

@@ -1,8 +1,9 @@
 // The doctor's answer: its verdict, and a card for each finding.
 
 import { address } from "../lib/address.js";
-import { element, foreign, oneLine } from "../lib/dom.js";
+import { element, prose } from "../lib/dom.js";
 import { counted, duration } from "../lib/format.js";
+import { serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 
 /** @typedef {import("../lib/types.js").Schemas} Schemas */
@@ -10,19 +11,21 @@ import { spanAddress } from "../lib/span.js";
 /** @typedef {Schemas["DoctorResponse"]} Diagnosis */
 
 /**
- * "Nothing is wrong" is said only if all traces of the range were read.
+ * A verdict without findings says if it covers only a part of the traces.
  * @param {Diagnosis} diagnosis
  */
 export function verdict({ examinedTraces, isSample, findings, receipt }) {
-  if (examinedTraces === 0) return "Nothing was examined";
+  if (examinedTraces === 0) return "No traces to check";
   if (findings.length === 0) {
-    if (!receipt.complete) return "No findings, but not all traces could be examined";
-    return isSample ? "Nothing is wrong in this sample" : "Nothing is wrong";
+    if (!receipt.complete) return "No findings, but not all traces could be checked";
+    return isSample
+      ? "No gaps in the instrumentation of this sample"
+      : "No gaps in the instrumentation";
   }
   const errors = findings.filter(({ severity }) => severity === "error").length;
   const warnings = findings.length - errors;
   const parts = [errors && counted(errors, "error"), warnings && counted(warnings, "warning")];
-  return parts.filter(Boolean).join(" and ");
+  return `${parts.filter(Boolean).join(" and ")} in the instrumentation`;
 }
 
 /** @param {Finding} finding */
@@ -40,14 +43,14 @@ export function card({ check, severity, service, spans, message, fix, examples, 
       {},
       element("span", { class: isError ? "error" : "soft" }, isError ? "✗ Error" : "Warning"),
       " ",
-      foreign(oneLine(service)),
+      serviceLink(service),
       " ",
       element("code", {}, check),
       " ",
       element("span", { class: "soft" }, facts.join(" · ")),
     ),
-    element("p", {}, foreign(message)),
-    element("p", {}, element("b", {}, "Fix: "), foreign(fix)),
+    element("p", {}, prose(message)),
+    element("p", {}, element("b", {}, "Fix: "), prose(fix)),
     element("p", { class: "examples soft" }, "Examples:", ...examples.map(example)),
   );
 }

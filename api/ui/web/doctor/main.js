@@ -3,7 +3,7 @@
 import { CountsPage } from "../counts/page.js";
 import { address, parameters } from "../lib/address.js";
 import { ask } from "../lib/api.js";
-import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, inputById, offer, oneLine, prose } from "../lib/dom.js";
 import { count, counted, sentence, ZONE } from "../lib/format.js";
 import { growing } from "../search/series/parts.js";
 import { stamp } from "../search/series/scale.js";
@@ -14,7 +14,7 @@ const LIMITS = [500, 2000, 5000];
 const FIRST_FINDINGS = 50;
 
 const SAMPLE =
-  " This is a sample: the newest traces. Examine more of them, or choose services or a shorter range.";
+  " These are only the newest. Raise the trace limit, or choose services or a shorter range.";
 const NO_TRACES =
   "This says nothing about your instrumentation. Choose a longer range or other services, or check that your programs export.";
 const TOO_NEW =
@@ -31,13 +31,13 @@ async function draw(reading) {
   fill(byId("verdict"), verdict(answer));
   const advice = examinedTraces > 0 ? [] : [NO_TRACES + (settled === "true" ? "" : TOO_NEW)];
   const notes = [...advice, ...hints.map(sentence)];
-  fill(byId("hints"), ...notes.map((note) => element("p", {}, foreign(note))));
+  fill(byId("hints"), ...notes.map((note) => element("p", {}, prose(note))));
   const list = byId("findings");
   fill(list);
   fill(byId("more"), growing(list, findings, card, FIRST_FINDINGS));
   const [from, to] = [receipt.from, receipt.to].map((time) => stamp(Date.parse(time)));
   const range = `${from} to ${to.startsWith(from.slice(0, 5)) ? to.slice(6) : to} ${ZONE}`;
-  return `Examined ${counted(examinedTraces, "trace")}, ${range}.${answer.isSample ? SAMPLE : ""}`;
+  return `Checked ${counted(examinedTraces, "trace")}, ${range}.${answer.isSample ? SAMPLE : ""}`;
 }
 
 function services() {
@@ -73,7 +73,7 @@ async function suggestServices() {
   fill(byId("known"), ...(answer.services ?? []).map((value) => element("option", { value })));
 }
 
-const page = new CountsPage(draw, { caveat: "", again: "examine again" });
+const page = new CountsPage(draw);
 byId("service").addEventListener("focus", suggestServices, { once: true });
 byId("adding").addEventListener("submit", (event) => {
   event.preventDefault();

@@ -3,14 +3,16 @@
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message, Refusal } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, inputById, offer, oneLine, prose } from "../lib/dom.js";
 import { count, counted, duration, sentence, timeAndAge } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
+import { placeLinks } from "../lib/links.js";
 import { fromArchives, missing } from "../lib/receipt.js";
 import { growing } from "../search/series/parts.js";
 import { Axis } from "../time/axis.js";
 import { Scale } from "../time/scale.js";
+import { around } from "../trace/range.js";
 import { layOut } from "./layout.js";
 import { handoverRow, traceRows } from "./tables.js";
 
@@ -64,7 +66,7 @@ function fail(error) {
   const isUnknown = error instanceof Refusal && error.status === 404;
   fill(byId("title"), isUnknown ? "No such trace" : "The flow cannot be shown");
   const why = element("a", { href: address(`/trace/${traceId}`) }, "The trace's page says more.");
-  const text = foreign(sentence(message(error)), "error");
+  const text = element("span", { class: "error" }, prose(sentence(message(error))));
   fill(byId("summary"), text, isUnknown ? why : null);
 }
 
@@ -75,7 +77,9 @@ function draw(flow) {
     ? `${oneLine(own.rootService)} ${oneLine(own.rootOperation ?? "")}`
     : (own?.traceId ?? "");
   document.title = `Flow of ${name} · Spandrel`;
-  fill(byId("title"), "Flow of ", foreign(name));
+  const links =
+    own?.rootService && around(own, placeLinks(own.rootService, own.rootOperation ?? ""));
+  fill(byId("title"), "Flow of ", ...(links || [foreign(name)]));
   layout = layOut(flow);
   fill(byId("summary"), ...summary(flow, layout));
   drawTraces();
@@ -105,7 +109,7 @@ function summary({ traces, handovers, isCut, receipt }, { rows, extent }) {
   const others = inputById("dropped").checked ? "other" : "other kept or open";
   const isAlone = traces.length === 1 && !isCut && !lack;
   const cut =
-    "Traces or handovers are left out. Raise the bounds above, or show the flow around a trace at its edge.";
+    "Traces or handovers are left out. Raise the depth or the trace limit, or show the flow around a trace at its edge.";
   return [
     element("b", {}, duration(extent.to)),
     ` · ${facts.join(" · ")}.${fromArchives(receipt)}`,

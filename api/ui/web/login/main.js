@@ -2,7 +2,7 @@
 
 import { parameters, ROOT } from "../lib/address.js";
 import { message, request } from "../lib/api.js";
-import { byId, inputById, notify, oneLine } from "../lib/dom.js";
+import { byId, fill, inputById, notify, oneLine, prose } from "../lib/dom.js";
 import { startOpenFrame } from "../lib/frame.js";
 import { session } from "../lib/session.js";
 
@@ -32,7 +32,7 @@ byId("login").addEventListener("submit", async (event) => {
     });
     location.assign(nextPage());
   } catch (error) {
-    byId("refusal").textContent = message(error);
+    fill(byId("refusal"), prose(message(error)));
     token.focus();
   }
 });

@@ -6,6 +6,7 @@ import { mapAddress, nameOf, nodeText, serviceAddress } from "../counts/names.js
 import { shape } from "../counts/svg.js";
 import { element, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
+import { amount } from "../search/series/scale.js";
 import { arrange } from "./layout.js";
 
 /** @typedef {import("../counts/types.js").Edge} Edge */
@@ -13,7 +14,7 @@ import { arrange } from "./layout.js";
 /** @typedef {import("./layout.js").Slot} Slot */
 
 /** Pixels of a node, of the gap between two columns, and of an arrow's head. */
-const [WIDTH, HEIGHT] = [160, 40];
+const [WIDTH, HEIGHT] = [184, 58];
 const [LEAST_GAP, MOST_GAP] = [48, 140];
 const HEAD = 8;
 /** A drawing that is too wide shrinks as long as its names stay legible, and then scrolls. */
@@ -27,8 +28,9 @@ const MARGIN = 8;
  * @param {ReturnType<typeof import("./layout.js").choose>} part
  * @param {string | null} focus the name of a service
  * @param {number} room the width of the page
+ * @param {{ edges: Edge[], seconds: number }} counts all edges, and the length of their time range
  */
-export function drawing(part, focus, room) {
+export function drawing(part, focus, room, { edges, seconds }) {
   const { slots, routes, columns, height } = arrange(part);
   const free = Math.floor((room - MARGIN - columns * WIDTH) / Math.max(1, columns - 1));
   const pitch = WIDTH + Math.min(Math.max(free, LEAST_GAP), MOST_GAP);
@@ -49,7 +51,7 @@ export function drawing(part, focus, room) {
     }
   };
   const boxes = [...slots].map(([node, { column, y }]) => {
-    const made = box(node, focus);
+    const made = box(node, focus, figures(node, edges, seconds));
     place(made, {
       left: column * pitch,
       top: MARGIN + y - HEIGHT / 2,
@@ -78,12 +80,37 @@ function place(target, pixels) {
 }
 
 /**
+ * The type of a node, and the calls that it gets. Percentiles do not add up, but the greatest is a bound.
+ * @param {MapNode} node
+ * @param {Edge[]} edges
+ * @param {number} seconds
+ */
+function figures(node, edges, seconds) {
+  const incoming = edges.filter(({ to }) => to === node);
+  const calls = incoming.reduce((sum, edge) => sum + edge.calls, 0);
+  if (calls === 0) return [element("small", {}, typeText(node))];
+  const share = incoming.reduce((sum, edge) => sum + edge.errors, 0) / calls;
+  const rate = amount(Number((calls / seconds).toPrecision(2)), "perSecond");
+  const p95 = millis(Math.max(...incoming.map((edge) => edge.p95Ms)));
+  const errors = element(
+    "span",
+    { class: share >= FAILING_SHARE && "error" },
+    `${shareText(share)} failed`,
+  );
+  return [
+    element("small", {}, `${typeText(node)} · ${rate}`),
+    element("small", {}, errors, ` · p95 ${incoming.length > 1 ? "≤ " : ""}${p95}`),
+  ];
+}
+
+/**
  * A click puts a service into focus, and a second one opens its page.
  * @param {MapNode} node
  * @param {string | null} focus
+ * @param {Node[]} lines
  */
-function box(node, focus) {
-  const content = [nameOf(nodeText(node)), element("small", {}, typeText(node))];
+function box(node, focus, lines) {
+  const content = [nameOf(nodeText(node)), ...lines];
   const style = `node ${node.type}`;
   if (node.type !== "service") return element("div", { class: style }, ...content);
   const isFocus = node.name === focus;
@@ -98,7 +125,7 @@ function box(node, focus) {
  */
 function arrow(edge, most, { path, head }) {
   const share = errorShare(edge);
-  const figures = `${counted(edge.calls, "call")}, ${shareText(share)} errors, p95 about ${millis(edge.p95Ms)}`;
+  const facts = `${counted(edge.calls, "call")}, ${shareText(share)} errors, p95 about ${millis(edge.p95Ms)}`;
   const waited = edge.callerP95Ms ? `, and ${millis(edge.callerP95Ms)} for the caller` : "";
   return shape(
     "g",
@@ -106,7 +133,7 @@ function arrow(edge, most, { path, head }) {
     shape(
       "title",
       {},
-      `From ${oneLine(nodeText(edge.from))}\nto ${oneLine(nodeText(edge.to))}\n${figures}${waited}`,
+      `From ${oneLine(nodeText(edge.from))}\nto ${oneLine(nodeText(edge.to))}\n${facts}${waited}`,
     ),
     shape("path", { d: path, "stroke-width": (1 + 2 * Math.sqrt(edge.calls / most)).toFixed(1) }),
     shape("path", { class: "head", d: head }),

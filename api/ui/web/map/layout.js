@@ -17,7 +17,7 @@
 const MAX_NODES = 40;
 const MAX_EDGES = 80;
 /** Pixels of a node with the space around it, and of the lane of an edge. */
-const NODE_SLOT = 54;
+const NODE_SLOT = 72;
 const LANE = 12;
 /** Rounds in which slots move towards their neighbours. */
 const SWEEPS = 4;

@@ -25,7 +25,7 @@ async function draw(reading) {
   const period = reading.period(answer);
   const edges = edgesOf(answer);
   drawFocus(focus);
-  drawMap(edges, answer.nodes.length, focus);
+  drawMap(edges, answer.nodes.length, focus, period.seconds);
   const columns = edgeColumns(period, ["from", "to"], mapAddress);
   drawTable = () => {
     const rows = edges.filter(
@@ -58,8 +58,9 @@ function drawFocus(focus) {
  * @param {Edge[]} edges
  * @param {number} nodes
  * @param {string | null} focus
+ * @param {number} seconds
  */
-function drawMap(edges, nodes, focus) {
+function drawMap(edges, nodes, focus, seconds) {
   byId("drawn").hidden = edges.length === 0;
   if (edges.length === 0) {
     fill(byId("left-out"), NOTHING);
@@ -70,7 +71,7 @@ function drawMap(edges, nodes, focus) {
   const failing = rest.filter(({ errors }) => errors > 0).length;
   const leftOut = `The drawing has the busiest edges. It leaves out ${counted(nodes - part.nodes.length, "node")} and ${counted(rest.length, "edge")}, ${count(failing)} of them with errors. The table has these too.`;
   fill(byId("left-out"), rest.length > 0 ? leftOut : null);
-  fill(byId("drawing"), drawing(part, focus, byId("bar").clientWidth));
+  fill(byId("drawing"), drawing(part, focus, byId("bar").clientWidth, { edges, seconds }));
 }
 
 const page = new CountsPage(draw);

@@ -7,6 +7,7 @@ import { sortedTable } from "../counts/table.js";
 import { parameters } from "../lib/address.js";
 import { element, oneLine } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { operationPage } from "../lib/links.js";
 
 /** @typedef {import("../counts/types.js").Series} Series */
 /** @typedef {import("../counts/period.js").Period} Period */
@@ -17,6 +18,8 @@ import { count } from "../lib/format.js";
 const SIDES = /** @type {const} */ (["old", "new"]);
 /** Each percentile may be 10 % off, so a smaller factor between two of them may be no change at all. */
 const LEAST_FACTOR = 1.25;
+/** Is added to both shares of errors, so that a stray error is no great change. */
+const ERROR_BASE = 0.05;
 
 const FACTOR = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 
@@ -128,8 +131,13 @@ export class Comparison {
         key: "name",
         title: "Operation",
         order: (a, b) => byName(a.operation, b.operation),
-        cell: (row) => nameOf(row.operation),
+        cell: ({ operation, old, new: now }) => {
+          const name = (now ?? old)?.aroundNumbers?.join("…") ?? operation;
+          const href = operationPage(this.pair.new.service, name);
+          return nameOf(operation, operation === OTHER ? undefined : href);
+        },
       },
+      { key: "change", title: "Change", value: (row) => Math.max(...growth(row)), cell: changeOf },
       ...bothSides("errors", errorShare, errorsOf),
       ...bothSides(
         "p95",
@@ -141,7 +149,13 @@ export class Comparison {
         cell: (row) => (row.new ? this.links(row.new, `${row.operation} ${textOf(row.new)}`) : "–"),
       },
     ];
-    return sortedTable("Operations of both versions", columns, [...rows.values()], "operations");
+    return sortedTable(
+      "Operations of both versions",
+      columns,
+      [...rows.values()],
+      "operations",
+      "-change",
+    );
   }
 
   /**
@@ -169,15 +183,40 @@ function bothSides(name, value, cell) {
 }
 
 /**
+ * The factors by which the p95 and the errors have grown.
+ * @param {Operation} operation
+ */
+function growth({ old, new: now }) {
+  if (!old || !now) return [1, 1];
+  return [
+    now.p95Ms / old.p95Ms || 1,
+    (errorShare(now) + ERROR_BASE) / (errorShare(old) + ERROR_BASE),
+  ];
+}
+
+/** @param {Operation} operation */
+function changeOf(operation) {
+  const { old, new: now } = operation;
+  if (!old || !now) return old ? "only old" : "only new";
+  const [p95, errors] = growth(operation);
+  const isOfErrors =
+    Math.max(p95, errors) > LEAST_FACTOR ? errors > p95 : errors < 1 / LEAST_FACTOR;
+  return isOfErrors
+    ? factor(errorShare(old), errorShare(now), "errors ")
+    : factor(old.p95Ms, now.p95Ms, "p95 ");
+}
+
+/**
  * The change of a figure that is better when it is lower.
  * @param {number} before
  * @param {number} after
+ * @param {string} [label]
  */
-function factor(before, after) {
+function factor(before, after, label) {
   const isWorse = after > before * LEAST_FACTOR;
   if (!isWorse && before <= after * LEAST_FACTOR)
     return element("span", { class: "soft" }, "similar");
   const text =
     before === 0 ? "from 0" : after === 0 ? "to 0" : `× ${FACTOR.format(after / before)}`;
-  return element("span", { class: isWorse ? "error failing" : null }, text);
+  return element("span", { class: isWorse ? "error failing" : null }, label, text);
 }

@@ -2,7 +2,7 @@
 
 import { parameters } from "../lib/address.js";
 import { message, Refusal } from "../lib/api.js";
-import { byId, element, fill, notify } from "../lib/dom.js";
+import { byId, element, fill, notify, prose } from "../lib/dom.js";
 import { sentence, timeAndAge } from "../lib/format.js";
 import { reason } from "./reason.js";
 
@@ -25,12 +25,12 @@ export function showAbsence(traceId, error) {
     const tenant = parameters().get("tenant");
     notes.push(
       tenant
-        ? `Tenant “${tenant}” does not have it. It may belong to another tenant, may never have been sent, or was dropped and is forgotten.`
-        : "Its spans never came, or it was dropped and is forgotten.",
+        ? `Tenant “${tenant}” does not have it. It may belong to another tenant, may never have been sent, or was dropped too long ago.`
+        : "Its spans never arrived, or it was dropped too long ago.",
     );
-    notes.push(`Dropped traces are known since ${since}.`);
+    notes.push(`The record of dropped traces goes back to ${since}.`);
   }
   const id = element("p", { class: "value" }, traceId);
-  fill(byId("facts"), ...notes.map((note) => element("p", {}, note)), id);
+  fill(byId("facts"), ...notes.map((note) => element("p", {}, prose(note))), id);
   if (!detail) notify(message(error));
 }

@@ -2,13 +2,15 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
-import { copyText } from "../lib/clipboard.js";
-import { element, fill, foreign, oneLine } from "../lib/dom.js";
+import { element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, counted, duration } from "../lib/format.js";
+import { operationPage, serviceLink } from "../lib/links.js";
 import { KINDS } from "../lib/span.js";
-import { breakable, plainText, textNode, wholeText } from "../lib/values.js";
+import { breakable, plainText, textNode } from "../lib/values.js";
+import { attributeNodes, copyButton, pairs, section, waysFrom } from "./attributes.js";
 import { loadLinks } from "./links.js";
 import { BACKWARDS, CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
+import { around } from "./range.js";
 
 /** @typedef {import("./outline.js").Outline} Outline */
 /** @typedef {import("../lib/types.js").KeyValue} KeyValue */
@@ -45,33 +47,30 @@ export class Details {
   show(outline, row) {
     clearTimeout(this.timer);
     this.fetching.abort();
-    const head = summary(outline, row);
-    fill(this.panel, ...head);
+    fill(this.panel, ...summary(outline, row));
     if (outline.has(row, MISSING | FOLD)) return;
     const id = outline.id(row);
     const known = this.known.get(id);
-    if (known) {
-      this.panel.append(...whole(known, outline, row, this.links));
-      return;
-    }
     this.fetching = new AbortController();
     const { signal } = this.fetching;
-    this.timer = setTimeout(async () => {
+    const load = async () => {
       /** @type {(Node | string)[]} */
       let rest;
       try {
         const path = address(`/v1/traces/${this.traceId}/spans`, { span: id });
         /** @type {import("../lib/types.js").SpansAnswer} */
-        const answer = await ask(path, { signal });
+        const answer = known ?? (await ask(path, { signal }));
         if (this.known.size >= MAX_REMEMBERED) this.known.clear();
         this.known.set(id, answer);
-        rest = whole(answer, outline, row, this.links);
+        rest = await whole(answer, outline, row, this.links);
       } catch (error) {
         if (isAbort(error)) return;
-        rest = [element("p", { class: "error" }, message(error))];
+        rest = [element("p", { class: "error" }, prose(message(error)))];
       }
-      if (!signal.aborted) fill(this.panel, ...head, ...rest);
-    }, REST_MS);
+      if (!signal.aborted) this.panel.append(...rest);
+    };
+    if (known) load();
+    else this.timer = setTimeout(load, REST_MS);
   }
 }
 
@@ -89,13 +88,19 @@ function summary(outline, row) {
       element("p", { class: "soft" }, missingReason(outline)),
     ];
   }
-  const service = foreign(oneLine(outline.serviceName(row)));
+  const operation = outline.spanName(row);
+  const pattern = outline.has(row, FOLD) ? operation.replaceAll(".{}", ".…") : operation;
+  const href = operationPage(outline.serviceName(row), pattern);
+  const [service, name] = around(outline.head, [
+    serviceLink(outline.serviceName(row)),
+    element("a", { class: "named", href }, breakable(oneLine(operation))),
+  ]);
   const mark = outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null;
-  const title = element("h2", {}, mark, breakable(oneLine(outline.spanName(row))));
+  const title = element("h2", {}, mark, name);
   const fold = outline.folds.get(row);
   if (fold) {
     const mean = duration(fold.total / fold.count);
-    const text = ` · ${count(fold.count)} like spans, ${duration(fold.total)} together, ${mean} each on average`;
+    const text = ` · ${count(fold.count)} similar spans, ${duration(fold.total)} in total, ${mean} on average`;
     return [title, element("p", { class: "soft" }, service, text)];
   }
   const nodes = [title, element("p", { class: "soft" }, service, timing(outline, row))];
@@ -108,7 +113,7 @@ function summary(outline, row) {
     nodes.push(element("p", { class: "soft" }, "It was sent with an end before its start."));
   }
   if (outline.has(row, CYCLE)) {
-    nodes.push(element("p", { class: "soft" }, "Its parents lead back to itself."));
+    nodes.push(element("p", { class: "soft" }, "Its parent ids form a cycle."));
   }
   return nodes;
 }
@@ -116,7 +121,7 @@ function summary(outline, row) {
 /** @param {Outline} outline */
 function missingReason(outline) {
   const [part] = outline.head.missing;
-  if (part) return `Node ${part.node} did not answer for all it holds: the span may be there.`;
+  if (part) return `Node ${part.node} gave no complete answer, so the span may be there.`;
   const [limit] = outline.head.cutBy ?? [];
   if (limit)
     return `The trace was cut by the limit ${limit}, which has probably rejected this span: a parent ends after its children, and is sent last.`;
@@ -130,9 +135,7 @@ function missingReason(outline) {
 function timing(outline, row) {
   const took = outline.duration[row];
   const own = outline.own[row];
-  let share = "";
-  if (own >= took && took > 0) share = ", all of it its own";
-  else if (took > 0) share = `, ${duration(own)} of it its own`;
+  const share = own < took ? ` (${duration(own)} outside its child spans)` : "";
   return ` · ${KINDS[outline.kind[row]] ?? "unspecified"} · ${duration(took)}${share} · starts at ${duration(outline.start[row])}`;
 }
 
@@ -141,9 +144,9 @@ function timing(outline, row) {
  * @param {Outline} outline
  * @param {number} row
  * @param {ReturnType<typeof loadLinks>} links
- * @returns {Node[]}
+ * @returns {Promise<Node[]>}
  */
-function whole(answer, outline, row, links) {
+async function whole(answer, outline, row, links) {
   const spans = (answer.resourceSpans ?? []).flatMap(({ resource, scopeSpans = [] }) =>
     scopeSpans.flatMap(({ scope = {}, spans = [] }) =>
       spans.map((span) => ({ resource, scope, span })),
@@ -153,7 +156,7 @@ function whole(answer, outline, row, links) {
     spans.find(({ span }) => outline.shows(row, span)) ??
     spans.find(({ span }) => span.kind === outline.kind[row]) ??
     spans[0];
-  if (!found) return [element("p", { class: "soft" }, "The span is not there any more.")];
+  if (!found) return [element("p", { class: "soft" }, "The span is no longer stored.")];
   const { resource, scope } = found;
   const isPart = (/** @type {typeof found} */ other) =>
     other !== found &&
@@ -178,16 +181,17 @@ function whole(answer, outline, row, links) {
   const service = outline.serviceName(row);
   const subject = { span, resource: resource?.attributes, service, trace: outline.head };
   links.then((draw) => fill(elsewhere, ...draw(subject)));
+  const ways = waysFrom(outline, row);
   return [
     elsewhere,
     ...statusNodes(span),
     // Exceptions come first: most users look for the cause of a failure.
     ...eventNodes(span, true),
-    ...section("Attributes", span.attributes, true),
+    ...(await attributeNodes(span, ways)),
     ...eventNodes(span, false),
     ...linkNodes(span),
-    ...section("Resource", resource?.attributes, true),
-    ...section("Span", identity, false),
+    ...section("Resource", resource?.attributes, ways),
+    ...section("Span", identity),
   ];
 }
 
@@ -228,52 +232,6 @@ function repeats(status, { name, attributes = [] }) {
 }
 
 /**
- * @param {string} title
- * @param {KeyValue[] | undefined} values
- * @param {boolean} canSearch whether traces can be searched by these values
- */
-function section(title, values, canSearch) {
-  if (!values || values.length === 0) return [];
-  return [element("h3", {}, title), pairs(values, canSearch)];
-}
-
-/**
- * @param {KeyValue[]} values
- * @param {boolean} canSearch
- */
-function pairs(values, canSearch) {
-  const list = element("dl");
-  for (const { key, value } of values) {
-    const [text, shown] = [plainText(value), wholeText(value)];
-    const name = breakable(oneLine(key));
-    const isShort = text !== null && text.length > 0 && text.length + key.length < 1000;
-    const search = { tag: `${key}:${text}` };
-    const hint = `Find traces with this ${key}`;
-    const title =
-      canSearch && isShort ? element("a", { href: address("/", search), title: hint }, name) : name;
-    const content = element("dd", { class: "value" }, textNode(shown), copyButton(key, shown));
-    list.append(element("div", { class: "entry" }, element("dt", {}, title), content));
-  }
-  return list;
-}
-
-/**
- * @param {string} name
- * @param {string} text
- */
-function copyButton(name, text) {
-  const label = `Copy ${oneLine(name)}`;
-  const click = () => copyText(text, "Value");
-  return element("button", {
-    type: "button",
-    class: "copy",
-    title: label,
-    "aria-label": label,
-    click,
-  });
-}
-
-/**
  * @param {Span} span
  * @param {boolean} isException whether to return exceptions or all other events
  */
@@ -289,7 +247,7 @@ function eventNodes(span, isException) {
     const title = isException
       ? element("h3", { class: "error" }, `Exception after ${duration(after)}`)
       : element("p", {}, `+${duration(after)} `, foreign(oneLine(event.name ?? "")));
-    nodes.push(title, pairs(event.attributes ?? [], false));
+    nodes.push(title, pairs(event.attributes ?? []));
   }
   return nodes;
 }
@@ -303,7 +261,7 @@ function linkNodes(span) {
   for (const link of links) {
     const href = address(`/trace/${link.traceId}`, { span: link.spanId });
     nodes.push(element("p", { class: "value" }, element("a", { href }, link.traceId)));
-    if (link.attributes?.length) nodes.push(pairs(link.attributes, false));
+    if (link.attributes?.length) nodes.push(pairs(link.attributes));
   }
   return nodes;
 }

@@ -2,7 +2,7 @@
 
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
-import { byId, inputById } from "../lib/dom.js";
+import { byId, fill, inputById, prose } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 
 export class Finding {
@@ -61,7 +61,7 @@ export class Finding {
       if (moves) this.page.next([...this.hits]);
       this.page.redraw();
     } catch (error) {
-      if (!isAbort(error)) place.textContent = message(error);
+      if (!isAbort(error)) fill(place, prose(message(error)));
     }
   }
 }

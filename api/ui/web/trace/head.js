@@ -1,12 +1,14 @@
 // The head of the trace page: root, first failure, sampling decision and actions.
 
-import { address, here, parameters } from "../lib/address.js";
+import { address, parameters } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
-import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
+import { copy, copyText } from "../lib/clipboard.js";
+import { byId, element, fill, foreign, notify, oneLine, prose } from "../lib/dom.js";
 import { counted, duration, timeAndAge } from "../lib/format.js";
+import { placeLinks } from "../lib/links.js";
 import { ABOUT_GUESSED_ROOT, guessedRoot } from "../lib/root.js";
 import { ERROR } from "./outline.js";
+import { around } from "./range.js";
 import { reason } from "./reason.js";
 
 /** Gaps that the head names. The axis names the others where it has room. */
@@ -22,7 +24,11 @@ export function drawHead(outline, page) {
   const name = `${oneLine(outline.serviceName(root))} ${oneLine(outline.spanName(root))}`;
   document.title = `${name} · Spandrel`;
   const failed = outline.has(root, ERROR) || head.errorCount > 0;
-  fill(byId("title"), failed ? element("span", { class: "error" }, "✗ ") : null, foreign(name));
+  const links = (/** @type {number} */ row) =>
+    around(head, placeLinks(outline.serviceName(row), outline.spanName(row)));
+  fill(byId("title"), failed ? element("span", { class: "error" }, "✗ ") : null, ...links(root));
+  const graphql = outline.graphqlRow();
+  if (graphql >= 0) byId("title").append(" · ", ...links(graphql).slice(-1));
   if (outline.rootIsGuessed) byId("title").append(" ", guessedRoot());
   const spans = outline.flags.filter((flags) => (flags & 6) === 0).length + head.leftOutSpans;
   const facts = [
@@ -36,8 +42,9 @@ export function drawHead(outline, page) {
     element("p", {}, ...durations(head), ` · ${facts.join(" · ")}`),
     waits(outline.gaps),
     failedFirst(outline, page.select),
+    retries(outline.retries.retried.size),
     element("p", {}, reason(head, firstErrorEnd(outline))),
-    ...notes(outline, page.aligned).map((note) => element("p", {}, note)),
+    ...notes(outline, page.aligned).map((note) => element("p", {}, prose(note))),
   );
   fill(byId("actions"), ...actions(outline, root, page.reload));
 }
@@ -47,6 +54,16 @@ function durations({ durationNanos, requestNanos }) {
   const whole = element("b", {}, duration(durationNanos));
   if (typeof requestNanos !== "number") return [whole];
   return ["Request ", element("b", {}, duration(requestNanos)), ", whole trace ", whole];
+}
+
+/** @param {number} calls */
+function retries(calls) {
+  if (calls === 0) return null;
+  return element(
+    "p",
+    {},
+    `${counted(calls, "failed call")} ${calls === 1 ? "was" : "were"} retried.`,
+  );
 }
 
 /** @param {import("../time/scale.js").Gap[]} gaps */
@@ -74,7 +91,7 @@ function failedFirst(outline, select) {
   const place = element(
     "a",
     {
-      href: here(outline.nameOf(first.row)),
+      href: address(`/trace/${outline.head.traceId}`, outline.nameOf(first.row)),
       class: "first",
       click: choose,
     },
@@ -119,7 +136,9 @@ function notes(outline, aligned) {
   }
   if (head.spansAhead > 0) {
     const spans = counted(head.spansAhead, "span");
-    notes.push(`Times more than a day ahead are drawn as searches count them: ${spans}.`);
+    notes.push(
+      `The clock of ${spans} was over a day ahead. The drawing has the times that searches use.`,
+    );
   }
   if (head.leftOutSpans > 0) notes.push(`Not drawn: ${counted(head.leftOutSpans, "more span")}.`);
   if (aligned && outline.clock) {
@@ -138,21 +157,16 @@ function notes(outline, aligned) {
  */
 function actions(outline, root, reload) {
   const { head } = outline;
-  const link = element(
-    "button",
-    { type: "button", class: "action", click: () => copy(location.href) },
-    "Copy link",
-  );
   // The comparison uses a typical trace of the same operation.
   const like = {
     b: head.traceId,
     service: outline.serviceName(root),
     operation: outline.spanName(root),
-    from: nearby(head.startTime, -1),
-    to: nearby(head.startTime, 1),
+    via: outline.spanName(outline.graphqlRow()),
+    at: head.startTime,
   };
   const compare = element("a", { href: address("/compare", like) }, "Compare");
-  const flow = element("a", { href: address(`/flow/${head.traceId}`) }, "Flow");
+  const flow = element("a", { id: "flow", href: address(`/flow/${head.traceId}`) }, "Flow");
   const json = jsonLink(`/v1/traces/${head.traceId}`);
   const keep = async () => {
     try {
@@ -163,11 +177,15 @@ function actions(outline, root, reload) {
       notify(`It could not be kept: ${message(error)}`);
     }
   };
-  const offer =
-    head.state === "dropped"
-      ? element("button", { type: "button", class: "action", click: keep }, "Keep")
-      : null;
-  return [offer, link, compare, flow, json];
+  return [
+    element("span", { class: "value" }, head.traceId),
+    button("Copy id", () => copyText(head.traceId, "Value")),
+    button("Copy link", () => copy(location.href)),
+    head.state === "dropped" ? button("Keep", keep) : null,
+    compare,
+    json,
+    flow,
+  ];
 }
 
 /**
@@ -182,14 +200,8 @@ function jsonLink(path) {
     element("a", { href: file, download: `${path.split("/").pop()}.json` }).click();
     URL.revokeObjectURL(file);
   };
-  return element("button", { type: "button", class: "action", click: save }, "JSON");
+  return button("JSON", save);
 }
 
-/**
- * Half an hour before or after a time. Typical durations change during a day.
- * @param {string} instant
- * @param {number} direction
- */
-function nearby(instant, direction) {
-  return new Date(Date.parse(instant) + direction * 1_800_000).toISOString();
-}
+/** @type {(text: string, click: () => void) => HTMLElement} */
+const button = (text, click) => element("button", { type: "button", class: "action", click }, text);

@@ -3,7 +3,7 @@
 import { traceLink } from "../flow/names.js";
 import { address } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
-import { byId, element, fill, foreign } from "../lib/dom.js";
+import { byId, element, fill, foreign, prose } from "../lib/dom.js";
 import { count, sentence, stepText } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 import { waitName } from "../time/scale.js";
@@ -38,7 +38,7 @@ export async function showNeighbours({ traceId, state }) {
     );
   } catch (error) {
     if (isAbort(error) || signal.aborted) return;
-    const reason = foreign(sentence(message(error)));
+    const reason = prose(sentence(message(error)));
     fill(byId("neighbours"), element("p", {}, "Linked traces could not be loaded. ", reason));
   }
 }

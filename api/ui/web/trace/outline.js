@@ -5,6 +5,7 @@ import { KINDS } from "../lib/span.js";
 import { shapeOf } from "../lib/tree.js";
 import { waitName } from "../time/scale.js";
 import { Colours } from "./colours.js";
+import { findRetries } from "./retries.js";
 
 /** @typedef {import("../lib/types.js").TraceOutline} TraceOutline */
 
@@ -42,8 +43,9 @@ export class Outline {
     folds.row.forEach((row, at) => {
       this.folds.set(row, { count: folds.count[at], total: folds.totalNanos[at] });
     });
-    /** The attempts of each failed row from which its request has recovered. */
-    this.recovered = new Map(head.recovered?.map(({ row, attempts }) => [row, attempts]));
+    /** The failed rows from which their request has recovered. */
+    this.recovered = new Set(head.recovered?.map(({ row }) => row));
+    this.retries = findRetries(this, (row) => this.has(row, ERROR));
     /** Long times in which no span runs. */
     this.gaps = gaps.map(({ fromNanos, toNanos, isQueue, queue, waitNanos }) => ({
       from: fromNanos,
@@ -62,6 +64,18 @@ export class Outline {
       if (lead > 0 || (lead === 0 && this.id(row) < this.id(earliest))) earliest = row;
     }
     return Math.max(0, earliest);
+  }
+
+  /** The row of a GraphQL operation below the root, such as `query Search`; or -1. */
+  graphqlRow() {
+    const fits = this.head.names.map((name) => /^(query|mutation|subscription) \w+$/.test(name));
+    return this.name.findIndex(
+      (name, row) =>
+        row > 0 &&
+        fits[name] &&
+        KINDS[this.kind[row]] === "internal" &&
+        this.service[row] === this.service[0],
+    );
   }
 
   /** @param {number} row */

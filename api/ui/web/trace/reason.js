@@ -20,7 +20,7 @@ const TRIGGERS = {
  * @param {number | null} [errorEnd] the earliest end of a failed span, in milliseconds since 1970
  */
 export function reason({ state, decision: made }, errorEnd = null) {
-  if (!made) return "Still open: more spans may come before it is decided whether to keep it.";
+  if (!made) return "Still open: more spans may arrive before sampling keeps or drops it.";
   if (state === "dropped") {
     const end = made.recoverableUntil;
     const until = end && `${timeOfDay(end).slice(0, 5)} ${zoneAt(end)}`;

@@ -238,9 +238,8 @@ function label(outline, row) {
   }
   const service = oneLine(outline.serviceName(row));
   const fold = outline.folds.get(row);
-  const call = oneLine(outline.callLabel(row));
-  const attempts = outline.recovered.get(row) ?? 0;
-  const recovery = attempts > 1 ? ` recovered at attempt ${count(attempts)}` : " recovered";
+  const call = outline.callLabel(row);
+  const retry = retryText(outline, row);
   return [
     outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null,
     outline.namesService(row) ? foreign(service, "service") : null,
@@ -250,9 +249,20 @@ function label(outline, row) {
     outline.has(row, EARLY)
       ? element("span", { class: "mark" }, " starts before its caller")
       : null,
-    outline.has(row, CYCLE) ? element("span", { class: "mark" }, " its own ancestor") : null,
-    attempts > 0 ? element("span", { class: "mark" }, recovery) : null,
+    outline.has(row, CYCLE) ? element("span", { class: "mark" }, " in a cycle of parents") : null,
+    retry ? element("span", { class: "mark" }, ` ${retry}`) : null,
     call ? " " : null,
-    call ? foreign(call, "soft") : null,
+    call ? foreign(oneLine(call), "soft") : null,
   ];
+}
+
+/**
+ * @param {import("./outline.js").Outline} outline
+ * @param {number} row
+ */
+function retryText({ retries, recovered }, row) {
+  const number = retries.numbers.get(row);
+  if (number) return `retry ${count(number)}`;
+  if (retries.retried.has(row)) return "retried";
+  return recovered.has(row) ? "recovered" : "";
 }

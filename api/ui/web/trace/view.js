@@ -168,7 +168,7 @@ export class View {
       change((tree) => tree.move(by * this.rows.screenRows));
     return [
       { keys: ["ArrowDown", "j"], does: "next row", press: move(1) },
-      { keys: ["ArrowUp", "k"], does: "row before", press: move(-1) },
+      { keys: ["ArrowUp", "k"], does: "previous row", press: move(-1) },
       { keys: ["PageDown"], does: "a screen down", press: screen(1) },
       { keys: ["PageUp"], does: "a screen up", press: screen(-1) },
       { keys: ["Home"], does: "first row", press: move(-Infinity) },
