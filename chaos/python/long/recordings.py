@@ -43,5 +43,8 @@ def recordings(turn: Turn) -> None:
             turn.run(python, place / "drivers.py", recorded, PATH=path_with_broker(turn))
             turn.run("cargo", "test", "--locked", "--workspace", "--test=all", "recordings::", SPANDREL_RECORDINGS=str(recorded))
 
-        checks = {"types": check_types, "replay": replay}
+        def incidents() -> None:
+            turn.run(python, place / "incidents.py", recorded / "incidents")
+
+        checks = {"types": check_types, "replay": replay, "incidents": incidents}
         turn.check_each(list(checks), lambda check: checks[check]())

@@ -40,6 +40,15 @@ def as_json(export: bytes) -> object:
     return json.loads(text, object_hook=with_hex_ids)
 
 
+def as_lines(exports: list[Any]) -> str:
+    text = "".join(json.dumps(export, separators=(",", ":")) + "\n" for export in exports)
+    # Zipkin's library names the address of this machine, and stack traces name its folders.
+    text = re.sub(r'(?<="ipv4":")[^"]+', HOST, text)
+    for folder, neutral in ((sys.prefix, "/venv"), (os.getcwd(), "/app"), (sys.base_prefix, "/usr")):
+        text = text.replace(folder, neutral)
+    return text
+
+
 class Handler(http.server.BaseHTTPRequestHandler):
     server: "Recorder"
 
@@ -64,7 +73,7 @@ class Recorder(http.server.ThreadingHTTPServer):
 
     def __init__(self) -> None:
         super().__init__((HOST, 0), Handler)
-        self.exports: list[object] = []
+        self.exports: list[Any] = []
         self.outside_statuses: list[int] = []
         self.notes: dict[str, Json] = defaultdict(dict)
         self.running = contextlib.ExitStack()
@@ -84,14 +93,14 @@ class Recorder(http.server.ThreadingHTTPServer):
             time.sleep(0.05)
         sys.exit(f"{command} did not open its port")
 
-    def start(self, service: str, program: str, peer: int = 0, /, **variables: str) -> int:
+    def start(self, service: str, program: str, peer: int = 0, port: int = 0, /, **variables: str) -> int:
         """Starts a traced program that calls the port `peer`, and returns its own port."""
         if program.endswith(".py"):
             command = [f"{sys.prefix}/bin/opentelemetry-instrument", sys.executable]
         else:
             command = ["node"] if program.startswith("zipkin") else ["node", "--require", "./tracing.js"]
-        port, sink = free_port(), f"http://{HOST}:{self.server_port}"
-        variables |= {
+        port, sink = port or free_port(), f"http://{HOST}:{self.server_port}"
+        defaults = {
             "OTEL_SERVICE_NAME": service,
             "OTEL_RESOURCE_ATTRIBUTES": "service.version=1.0",
             "OTEL_EXPORTER_OTLP_ENDPOINT": sink,
@@ -100,7 +109,7 @@ class Recorder(http.server.ThreadingHTTPServer):
             "OTEL_METRICS_EXPORTER": "none",
             "OTEL_LOGS_EXPORTER": "none",
         }
-        self.run([*command, program], port, signal.SIGINT, PORT=str(port), PEER=f"{HOST}:{peer}", **variables)
+        self.run([*command, program], port, signal.SIGINT, PORT=str(port), PEER=f"{HOST}:{peer}", **(defaults | variables))
         return port
 
     def note(self, topic: str, name: str, **counts: int) -> None:
@@ -123,10 +132,5 @@ class Recorder(http.server.ThreadingHTTPServer):
             self.note("failures", cause, traces=1)
 
     def save(self, stem: pathlib.Path) -> None:
-        text = "".join(json.dumps(export, separators=(",", ":")) + "\n" for export in self.exports)
-        # Zipkin's library names the address of this machine, and stack traces name its folders.
-        text = re.sub(r'(?<="ipv4":")[^"]+', HOST, text)
-        for folder, neutral in ((sys.prefix, "/venv"), (os.getcwd(), "/app"), (sys.base_prefix, "/usr")):
-            text = text.replace(folder, neutral)
-        stem.with_suffix(".jsonl").write_text(text)
+        stem.with_suffix(".jsonl").write_text(as_lines(self.exports))
         stem.with_suffix(".notes.json").write_text(json.dumps(self.notes, indent=2, sort_keys=True) + "\n")
