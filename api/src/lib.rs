@@ -40,6 +40,7 @@ pub mod testing;
 mod wire;
 
 pub use analysis::doctor::Check as DoctorCheck;
+pub use analysis::hints::similar::similar_names;
 pub use analysis::outline;
 pub use input::{time, trace_id};
 pub use otlp::{CorsOrigin, InvalidOrigin};

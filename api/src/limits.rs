@@ -118,6 +118,18 @@ pub const POLICY_HINT_NANOS: u64 = 3_600 * 1_000_000_000;
 pub const MAX_SPANS_APART: usize = 8;
 /// Values from which a key gets no hint about similar ones: it then holds ids or free text.
 pub const MAX_HINTED_VALUES: usize = 200;
+/// Nanoseconds up to which a duration in a query probably lacks its unit. Hardly any span is that short.
+pub const MAX_UNITLESS_NANOS: u64 = 10_000;
+/// Time limit for the warnings of a dry run, and for measuring the use of daily budgets, in milliseconds.
+pub const ADVICE_TIMEOUT_MS: u64 = 3_000;
+/// Seconds of kept spans from which the use of a daily budget is extrapolated; as long as a dry run by default.
+pub const BUDGET_USE_SECONDS: u64 = 600;
+/// A new daily budget gets a warning if the tenant keeps this many times as much, so that it would lose half.
+pub const LOW_BUDGET_FACTOR: f64 = 2.0;
+/// Most tenants whose lowered budgets are checked after one change: each takes its own queries.
+pub const MAX_CHECKED_BUDGETS: usize = 8;
+/// Least share of the disk for which a report of cost advises dropping an attribute. Less is not worth the loss.
+pub const MIN_ADVISED_COST_SHARE: f64 = 0.1;
 /// Time limit for deciding what typed words mean, in milliseconds. The value index answers much sooner.
 pub const READING_TIMEOUT_MS: u64 = 2_000;
 /// Nanoseconds in which a typed word must have been a service to be read as one: the longest range of the search page.
@@ -323,6 +335,16 @@ pub const MAX_REQUEST_TRAITS: usize = 8;
 pub const MAX_CAUSES: usize = 20;
 /// Root operations of its answer: as many as a survey tells apart.
 pub const MAX_EXPLAINED_ROOTS: usize = spandrel_model::limits::MAX_SURVEY_ROOTS;
+
+/// The SQL statements that an explanation tells apart for one span name, and in all. Further ones are compared together,
+/// so generated statements cannot use up its measures.
+pub const MAX_EXPLAINED_STATEMENTS: (usize, usize) = (100, 400);
+
+/// The statements and outside calls that an explanation lists. Nobody reads a longer table.
+pub const MAX_CALL_GROUPS: usize = 200;
+
+/// The attributes that a search shows for each trace. More do not fit on a screen.
+pub const MAX_RESULT_COLUMNS: usize = 8;
 /// Rows of its call tree.
 pub const MAX_CALL_ROWS: usize = 500;
 

@@ -89,6 +89,13 @@ mod tests {
     }
 
     #[test]
+    fn a_query_needs_a_text_or_a_condition() {
+        assert!(parse(&["query", "--contains", "x"]).is_ok());
+        assert!(parse(&["query", "-q", "{}"]).is_ok());
+        assert!(parse(&["query", "--limit", "1"]).is_err());
+    }
+
+    #[test]
     fn join_takes_several_addresses_and_hides_the_token() {
         assert!(parse(&["node", "join"]).is_err());
         let arguments = [

@@ -91,6 +91,10 @@ fn the_command_answers_the_questions_of_the_manual() {
             "{told}"
         );
     }
+    let (found, _) = succeeds(&mut query(&["--contains", "payment authorization"]));
+    assert!(found.contains("POST /api/v1/checkout"), "{found}");
+    let (_, told) = succeeds(&mut query(&["statistics", "--service", "api-gatway"]));
+    assert!(told.contains("did you mean api-gateway?"), "{told}");
     let told = fails(&mut query(&["serach", "--service", "cart"]));
     assert!(
         told.contains("did you mean `spandrel query search`?"),

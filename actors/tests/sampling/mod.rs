@@ -84,6 +84,31 @@ async fn three_nodes_share_a_budget_and_weights_agree_with_the_exact_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_failed_traces_that_a_budget_drops_are_counted_once() {
+    let cluster = cluster();
+    let nodes = three(&cluster, DYNAMIC).await;
+    let tenant = TenantId::default();
+    nodes[0].send_stages(&tenant, [healthy(0, &[])]).await;
+    set_budget(&nodes[0], 1).await.unwrap();
+    pass(2).await;
+    let stages = (1..=400).map(|number| match number % 2 {
+        0 => healthy(number, &[]),
+        _ => Stage {
+            service: "broken",
+            ..failed(number, &[])
+        },
+    });
+    nodes[0].send_stages(&tenant, stages).await;
+    pass(15).await;
+
+    let view = nodes[1].node.tenants().tenant(&tenant).await.unwrap();
+    let counted = view.losses.iter().find(|loss| loss.kind == "failed_traces");
+    let dropped = f64::from(u32::try_from(counted.unwrap().spans).unwrap());
+    assert_eq!(dropped + stored(&nodes[0], "broken").await, 200.0);
+    stop(nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn both_wait_for_older_nodes() {
     let cluster = cluster();
     cluster.network.set_version(&address(3), VERSION_0_1);

@@ -11,6 +11,7 @@ use spandrel_model::series::{Cost, CostAnswer, CostBy, CostRequest, sample_note}
 
 use super::budget::in_time;
 use crate::dto::CostAmount;
+use crate::limits::MIN_ADVISED_COST_SHARE;
 
 /// The cost of a tenant. The fields are those of [`CostResponse`](crate::dto::CostResponse).
 pub(crate) struct CostReport {
@@ -50,6 +51,7 @@ impl CostReport {
         };
         let rule = rows
             .iter()
+            .filter(|(_, cost)| amount(*cost).share >= MIN_ADVISED_COST_SHARE)
             .find_map(|(value, _)| match (&request.by, value) {
                 (CostBy::Key, Value::Text(key)) => Rule::dropping(key, &request.tenant),
                 _ => None,

@@ -6,6 +6,7 @@ pub(crate) mod completion;
 pub(crate) mod cost;
 mod cut_results;
 pub(crate) mod cuts;
+pub(crate) mod daily_budget;
 pub(crate) mod distinct;
 pub(crate) mod doctor;
 pub(crate) mod explain;

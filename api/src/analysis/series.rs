@@ -48,13 +48,15 @@ impl ExplainedSeries {
             .sentences
             .extend(counted::note(&request.query).filter(|_| is_sampled));
         hints.extend(hints::for_series(query, &request, &answer, budget).await);
+        let (unit, statement) = (request.query.unit(), Statement::Metrics(request.query));
+        hints.sentences.extend(hints::units::for_query(&statement));
         hints.sentences.extend(range.hint());
         Ok(Self {
             answer,
             step: request.steps.step,
             running_from,
-            unit: request.query.unit().as_str(),
-            query: Statement::Metrics(request.query).to_string(),
+            unit: unit.as_str(),
+            query: statement.to_string(),
             hints,
         })
     }

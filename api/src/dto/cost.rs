@@ -19,7 +19,8 @@ pub struct CostResponse {
     pub other: Option<CostAmount>,
     /// All kept spans of the range. Rows of keys add up to less, because ids, times and names have no key.
     pub total: CostAmount,
-    /// For keys: a line for the file of attribute rules that drops the largest attribute that a rule can drop.
+    /// For keys: a line for the file of attribute rules that drops the largest attribute that a rule can drop, if
+    /// that takes at least a tenth of the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_rule: Option<String>,
     /// The numbers are extrapolated from a sample of the spans.
@@ -54,7 +55,7 @@ pub struct CostAmount {
     pub kept_spans: u64,
     /// Their bytes as OTLP, without resources and scopes; for a key the bytes of its attributes.
     pub kept_bytes: u64,
-    /// An estimate of their part of the compressed pages, without indexes.
+    /// An estimate of their part of the compressed pages, without indexes; 0 while no page has them.
     pub disk_bytes: u64,
     /// Their part of the total, 0 to 1: of `keptBytes` for a field, and of `diskBytes` for keys.
     pub share: f64,

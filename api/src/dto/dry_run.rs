@@ -49,6 +49,9 @@ pub struct DryRunResponse {
     pub undecided_traces: u64,
     /// Traces that a policy of the file would keep, but the tenant's daily budget would drop.
     pub over_budget_traces: u64,
+    /// Probable mistakes in the file, a sentence each, such as a key that no recent span has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The qualifications of these figures, a sentence each, to be shown with them.
     pub notes: Vec<String>,
     /// The nodes that the response covers.

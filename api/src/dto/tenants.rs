@@ -23,6 +23,9 @@ pub struct TenantResponse {
     pub limits: Vec<LimitRow>,
     /// Its lost spans of the last 24 hours, the most first.
     pub losses: Vec<LossRow>,
+    /// The failed traces that its daily budget has dropped in the last 24 hours. Nodes of 0.2 do not count theirs.
+    #[serde(default)]
+    pub failed_traces_over_budget: u64,
     /// The latest start of a node, which has forgotten its earlier losses. Unknown with a node of 0.2.
     pub counted_since: Option<Instant>,
     /// Nodes that did not answer: the numbers lack theirs.
@@ -183,7 +186,7 @@ pub struct AppliedLimits {
     /// The tiers and tenants that change.
     #[serde(default)]
     pub changes: Vec<ChangedLimits>,
-    /// A sentence for each tenant whose retention becomes shorter.
+    /// A sentence for each tenant whose retention becomes shorter, or whose daily budget falls far below what it keeps.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -339,12 +342,18 @@ impl From<TenantView> for TenantResponse {
                 .collect(),
             advice: String::new(),
         };
+        // That kind counts traces, whose spans are in the row of the budget.
+        let (failed, losses): (Vec<_>, Vec<_>) = view
+            .losses
+            .into_iter()
+            .partition(|loss| loss.kind == "failed_traces");
         let silent = view.silent.iter();
         Self {
             tenant: view.tenant.into(),
             tier: view.tier,
             limits: view.limits.into_iter().map(limit).collect(),
-            losses: view.losses.into_iter().map(loss).collect(),
+            losses: losses.into_iter().map(loss).collect(),
+            failed_traces_over_budget: failed.iter().map(|loss| loss.spans).sum(),
             counted_since: view.counted_since.map(Instant),
             silent_nodes: silent.map(|node| node.0.to_string()).collect(),
         }

@@ -14,6 +14,7 @@ use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 
 use super::admin::{accepts_loss, read_json};
 use super::{Native, json_response};
+use crate::analysis::daily_budget;
 use crate::dto::{
     AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, CreateTenantRequest, DeletionResponse,
     DoneResponse, LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest,
@@ -50,7 +51,12 @@ pub(super) async fn tenant(
     State(native): State<Native>,
     Path(tenant): Path<String>,
 ) -> Result<Response, ApiError> {
-    let view = native.ports.tenants.tenant(&parse(&tenant)?).await?;
+    show(&native, &parse(&tenant)?).await
+}
+
+async fn show(native: &Native, tenant: &TenantId) -> Result<Response, ApiError> {
+    let mut view = native.ports.tenants.tenant(tenant).await?;
+    daily_budget::add_use(&*native.ports.query, &mut view).await;
     Ok(json_response(&TenantResponse::from(view)))
 }
 
@@ -86,8 +92,7 @@ pub(super) async fn own_tenant(
     uri: Uri,
 ) -> Result<Response, ApiError> {
     let tenant = readable_tenant(&native, &permit, &headers, &uri)?;
-    let view = native.ports.tenants.tenant(&tenant).await?;
-    Ok(json_response(&TenantResponse::from(view)))
+    show(&native, &tenant).await
 }
 
 /// `GET /v1/tenant/keys`: which of its attribute keys are indexed, for the same readers.
@@ -132,8 +137,10 @@ pub(super) async fn set_limits(
     let body: SetLimitsRequest = read_json(request).await?;
     let set: Vec<(String, String)> = body.set.into_iter().collect();
     let (tenants, tenant) = (&native.ports.tenants, parse(&tenant)?);
+    let before = tenants.limits().await;
     let changed = tenants.set_limits(&permit.author, &tenant, &set, &body.unset, consent);
-    Ok(applied(changed.await?))
+    let (change, after) = (changed.await?, tenants.limits().await);
+    Ok(applied(&native, change, &[tenant], [before, after]).await)
 }
 
 fn consent(uri: &Uri) -> Result<Consent, ApiError> {
@@ -144,10 +151,16 @@ fn consent(uri: &Uri) -> Result<Consent, ApiError> {
     })
 }
 
-fn applied(change: AppliedChange) -> Response {
+async fn applied(
+    native: &Native,
+    change: AppliedChange,
+    tenants: &[TenantId],
+    before_and_after: [LimitsFile; 2],
+) -> Response {
+    let of_budgets = daily_budget::warnings(&*native.ports.query, tenants, before_and_after).await;
     json_response(&AppliedLimits {
         changes: change.differences.into_iter().map(Into::into).collect(),
-        warnings: change.warnings,
+        warnings: [change.warnings, of_budgets].concat(),
     })
 }
 
@@ -173,9 +186,13 @@ pub(super) async fn apply_limits(
     } else {
         consent
     };
-    Ok(applied(
-        tenants.apply_limits(&permit.author, file, consent).await?,
-    ))
+    let before = tenants.limits().await;
+    let mut after = before.clone();
+    after.tiers.extend(file.tiers.clone());
+    after.tenants.extend(file.tenants.clone());
+    let known = native.ports.admin.settings().tenants();
+    let change = tenants.apply_limits(&permit.author, file, consent).await?;
+    Ok(applied(&native, change, &known, [before, after]).await)
 }
 
 pub(super) async fn sampling(State(native): State<Native>) -> Response {

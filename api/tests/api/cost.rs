@@ -1,9 +1,10 @@
-//! `GET /v1/cost`: its parameters, the rows that it lists, and its rule.
+//! `GET /v1/cost`: its parameters, the rows that it lists, and its rule; and the daily budgets that are compared with it.
 
 use std::time::Duration;
 
 use serde_json::json;
 use spandrel_api::client::{Client, ClientOptions, CostParameters};
+use spandrel_api::dto::ApplyLimitsRequest;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::query::Value;
 use spandrel_model::series::{Cost, Costs};
@@ -97,4 +98,45 @@ async fn the_client_gets_a_rule_for_the_largest_key_that_can_be_dropped() {
         Some(client.cost(&parameters).await.unwrap().by),
         parameters.by
     );
+}
+
+/// The report advised dropping the largest attribute, however small it was.
+#[tokio::test]
+async fn a_small_or_unknown_share_gets_no_rule() {
+    let node = with_rows("a".into(), "b".into()).await;
+    for disk_bytes in [900.0, 0.0] {
+        node.fake.cost.lock().1.costs.total.disk_bytes = disk_bytes;
+        let answer = node.get("/v1/cost?by=key").await.json();
+        assert_eq!(answer["rows"][0]["value"], "a");
+        assert_eq!(answer.get("dropRule"), None);
+    }
+}
+
+#[tokio::test]
+async fn a_budget_far_below_the_kept_bytes_gets_a_warning() {
+    let node = Node::start(Fake::default()).await;
+    // A day has 144 times ten minutes.
+    node.fake.cost.lock().1.costs.total.bytes = 1e6;
+    let options = ClientOptions {
+        addr: node.http.to_string(),
+        ..ClientOptions::default()
+    };
+    let client = Client::connect(options).await.unwrap();
+    for (of, budget, warns) in [
+        ("tenants", "12MB", true),
+        ("tiers", "12MB", true),
+        ("tenants", "100MB", false),
+    ] {
+        let request = ApplyLimitsRequest {
+            yaml: format!("{of}: {{default: {{kept_bytes_per_day: {budget}}}}}"),
+            dry_run: true,
+        };
+        let applied = client.apply_limits_with(&request, false).await.unwrap();
+        let told = applied.warnings.concat();
+        assert_eq!(
+            told.contains("`default` keeps about 144MB a day"),
+            warns,
+            "{told}"
+        );
+    }
 }

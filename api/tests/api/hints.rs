@@ -182,6 +182,16 @@ async fn an_empty_result_names_its_cause() {
             Some(3),
         ),
         (
+            ("q", r#"{ .service.name = "paymnt" }"#),
+            "no service `paymnt`; did you mean payment?",
+            Some(3),
+        ),
+        (
+            ("q", r#"{ rootServiceName = "gatway" }"#),
+            "no service `gatway`; did you mean gateway?",
+            Some(3),
+        ),
+        (
             ("tag", "shop.country=ch"),
             "no `shop.country` with the value `ch`; did you mean CH?",
             Some(3),
@@ -363,4 +373,24 @@ async fn check_other_names(is_archived: bool) {
     }
     let misses_none = ask(&node, SEARCH, &[("text", "http.status_code=404")]).await;
     assert_eq!(misses_none.get("hints"), None);
+}
+
+/// `{ duration > 500 }` found every trace, and nothing said why.
+#[tokio::test]
+async fn a_duration_without_a_unit_gets_a_hint_even_on_a_full_page() {
+    let node = shop().await;
+    for (q, lacks_unit) in [
+        ("{ duration > 500 }", true),
+        ("{ duration < 500 }", true),
+        ("{ traceDuration > 0.5 }", true),
+        ("{ duration > 0 }", false),
+        ("{ duration > 500us }", false),
+        ("{ traceDuration > 500ns }", false),
+    ] {
+        let found = ask(&node, SEARCH, &[("q", q), ("limit", "1")]).await;
+        let series = ask(&node, SERIES, &[("q", &format!("{q} | rate()"))]).await;
+        for hints in [&found["hints"], &series["hints"]] {
+            assert_eq!(hints.to_string().contains("nanoseconds"), lacks_unit, "{q}");
+        }
+    }
 }

@@ -22,8 +22,8 @@ pub struct QueryArgs {
     #[command(subcommand)]
     pub command: Option<QueryCommand>,
     /// TraceQL such as '{ status = error }' or '{} | rate()', conditions such as 'region=south', a trace id, a service,
-    /// an order id, or words of a message
-    #[arg(required_unless_present = "query")]
+    /// an order id, or words of a message; optional beside a condition such as --service
+    #[arg(required_unless_present = "ConditionArgs")]
     pub text: Vec<String>,
     /// Further conditions.
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub struct QueryArgs {
     /// Time between two samples of a series, such as 1m [default: a 240th of the range]
     #[arg(long, value_parser = parse_period)]
     pub step: Option<Duration>,
-    /// Compute one value for each series, over the whole range
+    /// Compute one value for each series, over the whole range; the table has the greatest first
     #[arg(long, conflicts_with = "step")]
     pub instant: bool,
 }

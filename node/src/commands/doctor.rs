@@ -10,6 +10,7 @@ use spandrel_api::limits::{DEFAULT_DOCTOR_TRACES, MAX_DOCTOR_TRACES};
 use spandrel_model::amount::counted;
 
 use super::connect;
+use super::misspelled::warn_of_services;
 use crate::cli::{ClientArgs, StartRange, name_default};
 use crate::output::{Judgement, colour, receipt_line, wrong_arguments};
 use crate::waterfall::{Colour, Style, escape};
@@ -96,7 +97,8 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         (args.range.from, args.range.to, args.range.last);
     (parameters.settled, parameters.limit) = (args.settled, args.limit);
     parameters.services.clone_from(&args.service);
-    let mut answer = match connect(&args.client).await?.doctor(&parameters).await {
+    let client = connect(&args.client).await?;
+    let mut answer = match client.doctor(&parameters).await {
         Err(ClientError::Refused(detail))
             if matches!(detail.field.as_deref(), Some("from" | "service")) =>
         {
@@ -104,6 +106,9 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         }
         other => other?,
     };
+    if answer.examined_traces == 0 {
+        warn_of_services(&client, &args.service).await;
+    }
     let all = answer.findings.len();
     let is_ignored = |finding: &Finding| args.ignore.iter().any(|one| one.covers(finding));
     answer.findings.retain(|finding| !is_ignored(finding));

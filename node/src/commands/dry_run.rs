@@ -10,7 +10,7 @@ use spandrel_model::settings::PolicyFile;
 
 use super::{answer, connect, setting};
 use crate::cli::ClientArgs;
-use crate::output::{receipt_line, table};
+use crate::output::{receipt_line, table, warn};
 use crate::progress::ProgressLine;
 use crate::user_path::user_path;
 use crate::waterfall::escape;
@@ -43,6 +43,7 @@ pub(super) async fn run(args: DryRunArgs) -> anyhow::Result<()> {
     let found = client.try_policy(&request, show).await;
     line.clear();
     let found = found?;
+    warn(&found.warnings);
     answer(&args.client, &found, &render(&found))
 }
 

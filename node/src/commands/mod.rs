@@ -10,6 +10,7 @@ mod dry_run;
 pub mod explain;
 pub mod index;
 pub mod links;
+mod misspelled;
 pub mod node;
 pub mod node_join;
 pub mod node_recover;

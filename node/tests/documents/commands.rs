@@ -79,6 +79,9 @@ fn entries(parents: &str, command: &Command, shared: &[SharedOptions]) -> String
 
 /// A sentence for each group of arguments of which one must be given.
 fn required_choices(command: &Command) -> String {
+    // An argument that names its group joins it only when the command is built.
+    let mut command = command.clone();
+    command.build();
     let required = command.get_groups().filter(|one| one.is_required_set());
     let sentences = required.map(|group| {
         let members = command.get_arguments();

@@ -231,6 +231,13 @@ impl ShardState {
         })
     }
 
+    /// Whether the entry of a trace has a failed span.
+    #[must_use]
+    pub fn has_error(&self, tenant: &TenantId, trace_id: TraceId) -> bool {
+        let entry = self.entry(tenant, trace_id);
+        entry.is_some_and(|entry| entry.error_count > 0)
+    }
+
     fn replayed_keep(&self, entry: &Entry) -> Option<Lsn> {
         match &entry.phase {
             Phase::Kept(kept) if kept.at > self.committed() => Some(kept.at),

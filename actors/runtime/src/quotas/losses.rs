@@ -24,13 +24,16 @@ pub enum LossReason {
     /// The sampling policy dropped the trace: one that drops such traces, one whose rate limit was reached, or none that
     /// keeps them.
     Policy(String),
+    /// The dropped trace had an error. This kind counts traces, and [`Self::Policy`] counts their spans. Nodes of 0.2
+    /// ignore it.
+    FailedTraces(String),
 }
 
 /// The cause if no policy keeps a trace.
 pub const NO_POLICY_KEEPS: &str = "none";
 
 impl LossReason {
-    /// The kind: `limit`, `full`, `failed`, `rejected` or `policy`.
+    /// The kind: `limit`, `full`, `failed`, `rejected`, `policy` or `failed_traces`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -39,6 +42,7 @@ impl LossReason {
             Self::Failed(_) => "failed",
             Self::Rejected(_) => "rejected",
             Self::Policy(_) => "policy",
+            Self::FailedTraces(_) => "failed_traces",
         }
     }
 
@@ -50,7 +54,8 @@ impl LossReason {
             | Self::Full(cause)
             | Self::Failed(cause)
             | Self::Rejected(cause)
-            | Self::Policy(cause) => cause,
+            | Self::Policy(cause)
+            | Self::FailedTraces(cause) => cause,
         }
     }
 
@@ -63,6 +68,7 @@ impl LossReason {
             "failed" => Some(Self::Failed(cause)),
             "rejected" => Some(Self::Rejected(cause)),
             "policy" => Some(Self::Policy(cause)),
+            "failed_traces" => Some(Self::FailedTraces(cause)),
             _ => None,
         }
     }

@@ -288,7 +288,9 @@ impl Quotas {
     ) {
         let mut table = self.table.lock();
         for (service, spans) in services {
-            table.of(tenant).metrics.lost(reason).increment(spans);
+            if let Some(counter) = table.of(tenant).metrics.lost(reason) {
+                counter.increment(spans);
+            }
             table
                 .losses
                 .add(tenant, reason, service.as_ref(), spans, now);

@@ -58,14 +58,15 @@ impl TenantMetrics {
         }
     }
 
-    pub(super) fn lost(&self, reason: &LossReason) -> &Counter {
-        match reason {
+    pub(super) fn lost(&self, reason: &LossReason) -> Option<&Counter> {
+        Some(match reason {
             LossReason::Limit(_) => &self.limit,
             LossReason::Full(_) => &self.full,
             LossReason::Failed(_) => &self.failed,
             LossReason::Rejected(_) => &self.rejected,
             LossReason::Policy(_) => &self.sampled,
-        }
+            LossReason::FailedTraces(_) => return None,
+        })
     }
 }
 

@@ -441,7 +441,7 @@ impl AssemblerState {
                     crate::meters::decided(&records, step.now, |record| {
                         self.shared.settings.policy_name(record)
                     });
-                    dropped::count(&self.shared, &records, step);
+                    dropped::count(&self.shared, &self.state, &records, step);
                 }
                 self.decided(repeated, lsn, &records, step);
             }

@@ -96,7 +96,7 @@ fn measured_attributes(query: &Statement) -> Vec<(Scope, &str)> {
 }
 
 /// Whether the scope has the key, or a longer one that a `tag` with a separator in its value can mean.
-fn is_listed(known: &NamesAnswer, (scope, key): (Scope, &str)) -> bool {
+pub(super) fn is_listed(known: &NamesAnswer, (scope, key): (Scope, &str)) -> bool {
     known.names.iter().any(|name| {
         let rest = name.name.strip_prefix(key);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(KEY_SEPARATORS))
@@ -118,7 +118,7 @@ fn intrinsic_named(scope: Scope, key: &str) -> Option<Field> {
 }
 
 /// The sentence for a missing attribute, and the attribute that was probably meant.
-fn explanation<'k>(
+pub(super) fn explanation<'k>(
     (scope, key): (Scope, &'k str),
     known: &'k NamesAnswer,
 ) -> Option<(String, Option<(Scope, &'k str)>)> {

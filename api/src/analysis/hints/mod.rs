@@ -9,9 +9,10 @@ mod names;
 mod parts;
 pub(crate) mod policy;
 mod renamed;
-mod similar;
+pub(crate) mod similar;
 mod tree;
 mod types;
+pub(super) mod units;
 
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};

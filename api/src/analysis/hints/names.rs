@@ -1,7 +1,7 @@
 //! Hints about services, operations and values that no trace has.
 
 use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
-use spandrel_model::query::{Statement, Value};
+use spandrel_model::query::{Field, Scope, Statement, Value};
 use spandrel_model::search::{NamesAnswer, NamesKind};
 
 use super::Hint;
@@ -14,24 +14,41 @@ use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_SERVICES, MAX_HINTED_VALUES, MAX
 /// A hint about the first service of a query that does not exist, or else the first operation of a service.
 pub(super) async fn service_or_operation(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     let filters = filters(query);
-    let is_service = |test: &Test| matches!(test, Test::Service(_));
+    let is_service = |test: &Test| named_service(test).is_some();
     if !filters.iter().flat_map(Predicate::tests).any(is_service) {
         return operation_of_any_service(probe, query, &filters).await;
     }
     let services = probe
         .names(NamesKind::Services, "", MAX_NAMES_LIMIT)
         .await?;
-    let is_unknown = |test: &Test| matches!(test, Test::Service(name) if !has(&services, name));
-    if let Some(test @ Test::Service(name)) = blamed(&filters, &is_unknown) {
-        return unknown(query, test, ("service", name), &services, Test::Service);
+    let is_unknown = |test: &Test| named_service(test).is_some_and(|name| !has(&services, name));
+    if let Some(test) = blamed(&filters, &is_unknown) {
+        let (name, test_of) = (named_service(test)?, |near| with_text(test, near));
+        return unknown(query, test, ("service", name), &services, test_of);
     }
-    let (service, test, name) = filters.iter().find_map(service_and_operation)?;
+    let Some((service, test, name)) = filters.iter().find_map(service_and_operation) else {
+        return operation_of_any_service(probe, query, &filters).await;
+    };
     let operations = operations(probe, service).await?;
     let noun = match similar(name, &operations).as_slice() {
         [] => format!("operation of `{}` named", shown(service)),
         _ => "operation".to_owned(),
     };
     unknown(query, test, (&noun, name), &operations, Test::Operation)
+}
+
+/// The service that a test asks for, also as `.service.name` or `rootServiceName`.
+pub(super) fn named_service(test: &Test) -> Option<&str> {
+    match test {
+        Test::Service(name) => Some(name),
+        Test::Field(field, Check::Compare(Comparison::Equal, Value::Text(name)))
+            if *field == Field::RootService
+                || attribute(test) == Some((Scope::Unscoped, "service.name")) =>
+        {
+            Some(name)
+        }
+        _ => None,
+    }
 }
 
 /// A hint about the first operation of a query that no service has.
@@ -155,12 +172,20 @@ async fn of_key(probe: Probe<'_>, query: &Statement, test: &Test, word: &str) ->
     if !values.receipt.is_complete() || similar(word, &values).is_empty() {
         return None;
     }
-    unknown(query, test, (&noun, word), &values, |value| match test {
+    unknown(query, test, (&noun, word), &values, |value| {
+        with_text(test, value)
+    })
+}
+
+/// The same test of equality with another text.
+fn with_text(test: &Test, value: String) -> Test {
+    match test {
+        Test::Service(_) => Test::Service(value),
         Test::Tag(tag) => Test::tag(&tag.key, value),
         Test::Field(field, _) => Test::Field(
             field.clone(),
             Check::Compare(Comparison::Equal, Value::Text(value)),
         ),
         other => other.clone(),
-    })
+    }
 }

@@ -17,12 +17,14 @@ pub(super) fn has(known: &NamesAnswer, wanted: &str) -> bool {
     known.names.iter().any(|name| name.name == wanted)
 }
 
-/// The known names that resemble one, the most similar first.
 pub(super) fn similar<'k>(wanted: &str, known: &'k NamesAnswer) -> Vec<&'k str> {
+    similar_names(wanted, known.names.iter().map(|name| name.name.as_str()))
+}
+
+/// The known names that resemble one, the most similar first.
+pub fn similar_names<'k>(wanted: &str, known: impl Iterator<Item = &'k str>) -> Vec<&'k str> {
     let mut near: Vec<(f64, &str)> = known
-        .names
-        .iter()
-        .map(|name| (similarity(wanted, &name.name), name.name.as_str()))
+        .map(|name| (similarity(wanted, name), name))
         .filter(|(similarity, _)| *similarity >= MIN_SIMILARITY)
         .collect();
     near.sort_by(|one, other| other.0.total_cmp(&one.0));

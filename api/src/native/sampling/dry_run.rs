@@ -50,7 +50,7 @@ pub(in crate::native) async fn try_policy(
     if wants_lines {
         return Ok(lines(native, trial));
     }
-    let answer = trial.run(&*native.ports.dry_runs, &|_| ()).await?;
+    let answer = trial.run(&native.ports, &|_| ()).await?;
     Ok(json_response(&answer))
 }
 
@@ -76,7 +76,7 @@ fn lines(native: Native, trial: Trial) -> Response {
     let last = stream::once(async move {
         // A client that reads slowly misses some progress.
         let progress = move |done| drop(sender.try_send(DryRunLine::Progress(done)));
-        match trial.run(&*native.ports.dry_runs, &progress).await {
+        match trial.run(&native.ports, &progress).await {
             Ok(answer) => DryRunLine::Answer(Box::new(answer)),
             Err(error) => DryRunLine::Error(ApiError::from(error).detail),
         }

@@ -6,21 +6,23 @@ use spandrel_model::amount::{SECONDS_PER_DAY, counted};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::PolicySet;
-use spandrel_model::policy::dry_run::{
-    Changed, DryRunAnswer, DryRunRequest, DryRunSums, DryRuns, Volume,
-};
+use spandrel_model::policy::dry_run::{Changed, DryRunAnswer, DryRunRequest, DryRunSums, Volume};
+use spandrel_model::predicate::Predicate;
 
+use crate::analysis::hints::policy::{conditions, for_dry_run};
 use crate::dto::{
     ChangedTraces, DryRunResponse, DryRunWindow, KeptVolume, LostOperation, TriedPolicy,
 };
-use crate::input::time::{Instant, nanos_to_ms};
-use crate::limits::MIN_DISK_SAMPLE_SPANS;
+use crate::input::time::{Instant, nanos_to_ms, now};
+use crate::limits::{MIN_DISK_SAMPLE_SPANS, POLICY_HINT_NANOS};
+use crate::server::ports::Ports;
 use crate::wire::proto;
 
 /// A request, with the properties of its file that the response names.
 pub(super) struct Trial {
     request: DryRunRequest,
     policies: Vec<String>,
+    conditions: Vec<Predicate>,
     has_rate_limits: bool,
     has_flows: bool,
 }
@@ -41,6 +43,7 @@ impl Trial {
                 last,
             },
             policies: set.policy_names().map(str::to_owned).collect(),
+            conditions: conditions(set),
             has_rate_limits: set.has_rate_limits(),
             has_flows: set.flows().is_some(),
         }
@@ -48,14 +51,17 @@ impl Trial {
 
     pub(super) async fn run(
         self,
-        port: &dyn DryRuns,
+        ports: &Ports,
         progress: &(dyn Fn(f64) + Send + Sync),
     ) -> Result<DryRunResponse, PortError> {
-        let answer = port.run(self.request.clone(), progress).await?;
-        Ok(self.response(answer))
+        let answer = ports.dry_runs.run(self.request.clone(), progress).await?;
+        let (tenant, to) = (&self.request.tenant, now());
+        let from = answer.receipt.from.min(to.minus(POLICY_HINT_NANOS));
+        let warnings = for_dry_run(&*ports.query, tenant, &self.conditions, (from, to)).await;
+        Ok(self.response(answer, warnings))
     }
 
-    fn response(self, answer: DryRunAnswer) -> DryRunResponse {
+    fn response(self, answer: DryRunAnswer, warnings: Vec<String>) -> DryRunResponse {
         let notes = [self.window_notes(&answer), self.trace_notes(&answer.sums)].concat();
         let (from, to, sums) = (answer.receipt.from, answer.receipt.to, answer.sums);
         let nanos = to.since(from);
@@ -93,6 +99,7 @@ impl Trial {
             linked_traces: sums.linked,
             undecided_traces: sums.undecided,
             over_budget_traces: sums.over_budget,
+            warnings,
             notes,
             receipt: proto::Receipt::from(answer.receipt).into(),
         }

@@ -127,3 +127,22 @@ async fn the_client_gets_progress_and_errors_and_can_go_away() {
         .await
         .unwrap();
 }
+
+/// A policy with a misspelled key kept nothing, and the dry run did not say why.
+#[tokio::test]
+async fn names_that_no_span_has_get_a_warning() {
+    let yaml = r#"policies:
+- {name: a, type: string_attribute, key: shop.contry, values: [CH]}
+- {name: b, type: string_attribute, key: order.id, values: [rare]}
+- {name: c, type: traceql, query: '{ resource.service.name = "paymnt" || span.zone = "a" }'}
+- {name: d, type: traceql, query: '{ resource.service.name = "gateway" && span.items > 9 }'}
+"#;
+    let node = crate::queries::shop().await;
+    let answer = ask(&node, &[], json!({"yaml": yaml})).await.json();
+    let expected = json!([
+        "the tenant's spans have no attribute `shop.contry`; did you mean shop.country?",
+        "the tenant's spans have no attribute `zone` in this time",
+        "the tenant's spans have no service `paymnt`; did you mean payment?",
+    ]);
+    assert_eq!(answer["warnings"], expected, "{answer}");
+}

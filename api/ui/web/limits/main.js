@@ -31,6 +31,7 @@ import { listen } from "../lib/keys.js";
  * @property {string} tier
  * @property {Limit[]} limits
  * @property {Loss[]} losses
+ * @property {number} [failedTracesOverBudget]
  * @property {string[]} silentNodes
  */
 
@@ -67,7 +68,7 @@ const MEANINGS = {
   weight: "share of a full node",
   retention: "how long traces are stored",
   stored_bytes: "size of all kept traces",
-  kept_bytes_per_day: "daily budget of kept spans, in bytes as received",
+  kept_bytes_per_day: "daily budget of kept spans; “Now” extrapolates the last ten minutes",
   cold_requests: "requests of one query to the cold store",
   cold_bytes: "bytes that one query reads from the cold store",
 };
@@ -81,7 +82,7 @@ async function load() {
 }
 
 /** @param {Tenant} answer */
-function draw({ tenant, tier, limits, losses, silentNodes }) {
+function draw({ tenant, tier, limits, losses, failedTracesOverBudget: failed, silentNodes }) {
   const silent = silentNodes.map((node) =>
     element("span", { class: "error" }, ` Node ${node} did not answer: its numbers are missing.`),
   );
@@ -89,6 +90,10 @@ function draw({ tenant, tier, limits, losses, silentNodes }) {
   fill(byId("summary"), `Tenant “${tenant}” has the tier “${tier}”. ${counting}`, ...silent);
   const none = element("li", {}, "No span was refused, rejected or dropped.");
   fill(byId("losses"), ...(losses.length > 0 ? losses.map(lossItem) : [none]));
+  if (failed) {
+    const dropped = `The daily budget has dropped ${counted(failed, "failed trace")}.`;
+    byId("losses").prepend(element("li", { class: "error" }, dropped));
+  }
   const names = ["Limit", "Value", "Now", "Refused in 24 h", "From", "Meaning"];
   const head = element("tr", {}, ...names.map((name) => element("th", { scope: "col" }, name)));
   const rows = limits.map(limitRow);

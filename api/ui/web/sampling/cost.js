@@ -84,13 +84,11 @@ function costTable({ by, rows, other, total }) {
    * @param {import("../lib/dom.js").Child} name
    * @param {Amount} amount
    */
-  const line = (name, { keptSpans, keptBytes, diskBytes, share }) => [
-    name,
-    percent(share),
-    size(keptBytes),
-    size(diskBytes),
-    count(keptSpans),
-  ];
+  const line = (name, { keptSpans, keptBytes, diskBytes, share }) => {
+    const ofDisk = (/** @type {string} */ text) => (diskBytes > 0 ? text : soft("not known yet"));
+    const part = isByKey ? ofDisk(percent(share)) : percent(share);
+    return [name, part, size(keptBytes), ofDisk(size(diskBytes)), count(keptSpans)];
+  };
   const soft = (/** @type {string} */ text) => element("i", { class: "soft" }, text);
   const lines = rows.map((row) =>
     line(

@@ -20,6 +20,7 @@ use spandrel_model::tenancy::Limit;
 pub(super) use self::found::{render_hints, render_spans, row};
 use self::found::{render_notes, render_traces};
 pub(super) use self::typed::with_place;
+use super::misspelled::warn_of_services;
 use super::{connect, print_json, tail};
 use crate::cli::{
     ClientArgs, ConditionArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand,
@@ -222,10 +223,11 @@ async fn services(args: &NamesArgs) -> anyhow::Result<()> {
 }
 
 async fn operations(service: &str, args: &NamesArgs) -> anyhow::Result<()> {
-    let answer = connect(&args.client)
-        .await?
-        .operations(service, &names(args)?)
-        .await?;
+    let client = connect(&args.client).await?;
+    let answer = client.operations(service, &names(args)?).await?;
+    if answer.operations.is_empty() {
+        warn_of_services(&client, &[service.to_owned()]).await;
+    }
     if args.client.json {
         return print_json(&answer);
     }

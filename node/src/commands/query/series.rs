@@ -17,6 +17,8 @@ use crate::waterfall::escape;
 
 /// The label of a histogram that has the upper bound of a bucket.
 const BUCKET: &str = "__bucket";
+/// The label of `compare` that tells the selection from the baseline.
+const COMPARED: &str = "__meta_type";
 /// Most columns of the drawing of a series.
 const COURSE_COLUMNS: u64 = 30;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -61,11 +63,12 @@ fn render(found: &SeriesResponse) -> String {
         is_histogram: names.contains(BUCKET),
         names,
     };
-    let rows: Vec<Vec<String>> = found
-        .series
-        .iter()
-        .map(|series| layout.row(series))
-        .collect();
+    let mut ordered = Vec::from_iter(&found.series);
+    if layout.steps == 1 && !layout.is_histogram && !layout.names.contains(COMPARED) {
+        let value = |series: &Series| series.samples.first().map_or(f64::MIN, |one| one.value);
+        ordered.sort_by(|one, other| value(other).total_cmp(&value(one)));
+    }
+    let rows = Vec::from_iter(ordered.into_iter().map(|series| layout.row(series)));
     let head = layout.head();
     let table = table(&head.iter().map(String::as_str).collect::<Vec<_>>(), &rows);
     let what = if found.is_estimate {
@@ -253,6 +256,20 @@ mod tests {
         let lines = rendered("seconds", &[(json!({"__bucket": 0.5}), &[(1, 4.0)])]);
         assert_eq!(lines[1], "500 ms    4");
         assert_eq!(rendered("", &[])[0], "no series");
+    }
+
+    #[test]
+    fn single_values_are_sorted_but_buckets_are_not() {
+        for (label, expected) in [("n", "231"), (BUCKET, "123")] {
+            let series = [
+                (json!({label: 1}), &[(1, 2.0)][..]),
+                (json!({label: 2}), &[(1, 10.0)]),
+                (json!({label: 3}), &[(1, 9.0)]),
+            ];
+            let lines = rendered("", &series);
+            let labels: String = lines[1..4].iter().map(|line| &line[..1]).collect();
+            assert_eq!(labels, expected);
+        }
     }
 
     #[test]

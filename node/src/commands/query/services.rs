@@ -10,6 +10,7 @@ use spandrel_model::services::{KindFilter, Scoping};
 use super::found::duration;
 use super::range;
 use crate::cli::{CountedKindChoice, GroupChoice, MapArgs, StatisticsArgs};
+use crate::commands::misspelled::warn_of_services;
 use crate::commands::{answer, connect};
 use crate::output::{receipt_line, table};
 
@@ -31,7 +32,11 @@ pub(super) async fn statistics(args: &StatisticsArgs) -> anyhow::Result<()> {
         by_environment: args.by.contains(&GroupChoice::Environment),
     };
     parameters.limit = args.limit;
-    let found = connect(&args.client).await?.statistics(&parameters).await?;
+    let client = connect(&args.client).await?;
+    let found = client.statistics(&parameters).await?;
+    if found.series.is_empty() {
+        warn_of_services(&client, &args.service).await;
+    }
     answer(
         &args.client,
         &found,
@@ -51,6 +56,9 @@ pub(super) async fn map(args: &MapArgs) -> anyhow::Result<()> {
     };
     let client = connect(&args.client).await?;
     let found = client.service_map(&parameters).await?;
+    if found.edges.is_empty() {
+        warn_of_services(&client, args.service.as_slice()).await;
+    }
     answer(&args.client, &found, &render_map(&found, &parameters))
 }
 

@@ -63,6 +63,7 @@ fn meant_as_subcommand(word: &str) -> Option<String> {
     let near = distances.filter(|(distance, name)| *distance <= mistakes(name));
     let (distance, name) = near
         .min()
+        .or((word == "stats").then_some((1, "statistics")))
         .filter(|_| word.bytes().all(|byte| byte.is_ascii_lowercase()))
         .filter(|_| !ORDINARY_WORDS.contains(&word))?;
     let fault = match distance {
@@ -130,6 +131,7 @@ mod tests {
         for (word, name) in [
             ("serach", "search"),
             ("traces", "trace"),
+            ("stats", "statistics"),
             ("service", "services"),
         ] {
             let advice = meant_as_subcommand(word).unwrap();

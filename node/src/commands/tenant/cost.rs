@@ -46,12 +46,25 @@ pub(super) async fn run(args: CostArgs) -> anyhow::Result<()> {
 
 fn render(cost: &CostResponse) -> String {
     let cells = |label: String, amount: &CostAmount| {
+        let has_no_page = amount.kept_spans > 0 && amount.disk_bytes == 0;
+        let of_disk = |text| {
+            if has_no_page {
+                "not known yet".to_owned()
+            } else {
+                text
+            }
+        };
+        let share = format!("{:.1} %", amount.share * 100.0);
         vec![
             label,
             amount.kept_spans.to_string(),
             format_rounded_size(amount.kept_bytes),
-            format_rounded_size(amount.disk_bytes),
-            format!("{:.1} %", amount.share * 100.0),
+            of_disk(format_rounded_size(amount.disk_bytes)),
+            if cost.by == "key" {
+                of_disk(share)
+            } else {
+                share
+            },
         ]
     };
     let listed = cost
@@ -103,7 +116,13 @@ mod tests {
             "receipt": {"complete": true, "from": time, "to": time, "indexWatermark": time,
                 "missing": [], "inspectedSpans": "2", "inspectedBytes": "1"},
         });
-        let text = render(&serde_json::from_value(cost).unwrap());
+        let mut cost: CostResponse = serde_json::from_value(cost).unwrap();
+        cost.rows[1].amount.disk_bytes = 0;
+        let text = render(&cost);
+        assert!(
+            text.contains("not known yet  not known yet\n(other)"),
+            "{text}"
+        );
         let firsts = text
             .lines()
             .take(5)

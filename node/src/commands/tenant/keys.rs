@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
+use anyhow::Context;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
@@ -30,13 +31,18 @@ const MANY: usize = 100;
 /// # Errors
 /// A message with advice.
 pub(super) async fn run(
-    tenant: String,
+    name: Option<String>,
     spans: usize,
     mut client: ClientArgs,
 ) -> anyhow::Result<()> {
-    client.tenant = Some(tenant.clone());
+    client.tenant = name.or(client.tenant);
     let mut seen = Seen::default();
     let node = connect(&client).await?;
+    let tenant = match client.tenant.clone() {
+        None => node.session().await?.tenant,
+        named => named,
+    };
+    let tenant = tenant.context("name a tenant, as in `spandrel tenant keys shop`")?;
     let spans = recent_spans::read(&node, spans, |data| {
         seen.add(data);
         Ok(())

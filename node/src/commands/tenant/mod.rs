@@ -65,8 +65,8 @@ pub enum TenantCommand {
     Cost(cost::CostArgs),
     /// Show which attributes of a tenant's newest spans have the most values and which are indexed, and suggest rules for them
     Keys {
-        /// The tenant
-        name: TenantId,
+        /// The tenant [default: that of --tenant or of the token]
+        name: Option<TenantId>,
         /// Read about this many spans
         #[arg(long, default_value_t = 10_000)]
         recent: usize,
@@ -126,7 +126,9 @@ pub enum TenantCommand {
 impl TenantCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
-            Self::Show { name: None, .. } | Self::Losses { name: None, .. } => Scope::AsGiven,
+            Self::Show { name: None, .. }
+            | Self::Losses { name: None, .. }
+            | Self::Keys { name: None, .. } => Scope::AsGiven,
             Self::Cost(args) => match &mut args.name {
                 Some(name) => Scope::Named(name, &mut args.client),
                 None => Scope::AsGiven,
@@ -141,7 +143,11 @@ impl TenantCommand {
                 client,
             }
             | Self::Delete { name, client, .. }
-            | Self::Keys { name, client, .. }
+            | Self::Keys {
+                name: Some(name),
+                client,
+                ..
+            }
             | Self::Set { name, client, .. }
             | Self::Unset { name, client, .. } => Scope::Named(name, client),
             Self::Apply { client, .. } => Scope::Cluster(
@@ -190,7 +196,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
             name,
             recent,
             client,
-        } => keys::run(name.to_string(), recent, client).await,
+        } => keys::run(name.map(String::from), recent, client).await,
         TenantCommand::Set {
             name,
             limits,
@@ -297,6 +303,16 @@ fn silent(tenant: &TenantResponse) -> String {
     lines.collect()
 }
 
+fn dropped_failures(tenant: &TenantResponse) -> String {
+    match tenant.failed_traces_over_budget {
+        0 => String::new(),
+        traces => format!(
+            "the daily budget has dropped {} in the last 24 hours\n",
+            counted(traces, "failed trace", "failed traces")
+        ),
+    }
+}
+
 fn render(tenant: &TenantResponse) -> String {
     let rows = tenant.limits.iter().map(|limit| {
         let number = |number: Option<String>| number.unwrap_or_else(|| "-".to_owned());
@@ -316,10 +332,11 @@ fn render(tenant: &TenantResponse) -> String {
     });
     let head = ["limit", "value", "from", "now", "refused in 24 h"];
     format!(
-        "tenant {}, tier {}\n{}{}",
+        "tenant {}, tier {}\n{}{}{}",
         tenant.tenant,
         tenant.tier,
         table(&head, &rows.collect::<Vec<_>>()),
+        dropped_failures(tenant),
         silent(tenant)
     )
 }
@@ -344,8 +361,9 @@ fn render_losses(tenant: &TenantResponse) -> String {
         .counted_since
         .map(|at| format!(", the last one since {}", format_second(at.0)));
     format!(
-        "{}each node counts since it started{}\n{}",
+        "{}{}each node counts since it started{}\n{}",
         lines.collect::<String>(),
+        dropped_failures(tenant),
         last.unwrap_or_default(),
         silent(tenant)
     )
@@ -416,6 +434,7 @@ mod tests {
                     .into(),
                 advice: "spandrel tenant set shop spans_per_second=...".to_owned(),
             }],
+            failed_traces_over_budget: 44,
             counted_since: None,
             silent_nodes: vec!["2".to_owned()],
         };
@@ -423,6 +442,9 @@ mod tests {
         assert!(shown.contains("100,000  tier gold  31200  7"), "{shown}");
         assert!(shown.contains("node 2 did not answer"));
         let losses = render_losses(&tenant);
+        for text in [&shown, &losses] {
+            assert!(text.contains("has dropped 44 failed traces"), "{text}");
+        }
         assert!(
             losses.contains("tenant set shop spans_per_second=..."),
             "{losses}"

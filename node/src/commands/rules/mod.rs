@@ -1,5 +1,7 @@
 //! `spandrel rules`.
 
+mod paths;
+
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -14,6 +16,8 @@ use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::settings::{ClusterSetting, VERSION_0_1};
 
+use self::paths::Paths;
+use super::misspelled::warn_of_services;
 use super::scope::Scope;
 use super::{answer, connect, recent_spans, setting};
 use crate::cli::ClientArgs;
@@ -139,7 +143,13 @@ async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow:
         return answer(args, &json!({"valid": true, "yaml": rules.render()}), &text);
     };
     let tenant = args.tenant.as_deref().unwrap_or(TenantId::DEFAULT);
-    let trial = Trial::run(&client?, &rules, &tenant.parse()?, spans).await?;
+    let (client, tenant) = (client?, tenant.parse()?);
+    let trial = Trial::run(&client, &rules, &tenant, spans).await?;
+    warn(&trial.left.nearly_matched(&rules, &tenant));
+    let own = rules.rules.iter().filter(|rule| rule.is_for(&tenant));
+    let mut services = BTreeSet::from_iter(own.flat_map(|rule| rule.services.clone()));
+    services.retain(|name| !name.ends_with('*'));
+    warn_of_services(&client, &Vec::from_iter(services)).await;
     answer(args, &trial.json(&rules), &trial.render(&rules))
 }
 
@@ -192,6 +202,8 @@ struct Trial {
     spans: usize,
     attributes: u64,
     rules: Vec<Effect>,
+    /// The attributes that the rules leave.
+    left: Paths,
 }
 
 #[derive(Default, Clone)]
@@ -254,6 +266,7 @@ impl Trial {
         // The index sees the keys that the other rules leave.
         let stored = TracesData::decode(edited.request.as_slice())?;
         for attribute in recent_spans::attributes(&stored) {
+            self.left.add(&attribute.key, attribute.value.as_ref());
             let rule = index.rule_of(attribute.key.as_bytes());
             if let Some(effect) = rule.and_then(|rule| self.rules.get_mut(rule.position)) {
                 effect.for_index += 1;
