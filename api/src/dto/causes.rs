@@ -13,6 +13,13 @@ pub struct SelectedOperation {
     pub service: String,
     /// The name, with `…` in place of ids.
     pub operation: String,
+    /// It is no root operation: the traces that were read lack their root, and are named after their earliest span.
+    #[serde(
+        default,
+        rename = "rootIsGuessed",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub root_is_guessed: bool,
     /// Its selected traces; an estimate when not all were kept and read.
     pub selected: u64,
     /// Its other traces.

@@ -26,6 +26,16 @@ pub struct Explanation {
     /// The calls of the requested operation, or else of the first of `operations` that has the first cause: up to 500
     /// rows, each followed by its children.
     pub tree: Vec<CallRow>,
+    /// With `calls`: the 200 statements and outside calls that took most time. They are those below the requested operation,
+    /// or else those of the requested service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<CallGroup>,
+    /// With `calls`: the requested operation's spans, by the request that has called them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub callers: Vec<CallGroup>,
+    /// `findOnset` has found the period. Its bounds are right to a step of the counts, which is a minute up to ranges of an hour.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_onset: bool,
     /// Sentences about what was not compared, and about changes that are no cause.
     pub hints: Vec<String>,
     /// Only a sample of the traces was read.
@@ -149,6 +159,9 @@ pub struct CallRow {
     /// The other end of a call or a gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
+    /// Their SQL statement, shortened, with `…` in place of values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement: Option<String>,
     /// The row is the time of a call outside its server's span.
     pub is_gap: bool,
     /// One of the causes lies in this row.
@@ -172,4 +185,47 @@ pub struct CallFigures {
     pub total_ms: f64,
     /// Their time on the critical path, without that of the rows below. All rows add up to `totalMs` of the first.
     pub critical_ms: f64,
+}
+
+/// The calls of a service that differ only in their values.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CallGroup {
+    /// `statement`, `outside`, `model` or `caller`.
+    pub kind: String,
+    /// The service that calls; empty for the caller of a root.
+    pub service: String,
+    /// The name of its spans; for a caller that of its request.
+    pub operation: String,
+    /// The database or host; may be empty.
+    pub peer: String,
+    /// The statement or path with `…` in place of values, or the language model; may be empty.
+    pub text: String,
+    /// The calls of the baseline; null if none was read.
+    pub before: Option<CallTotals>,
+    /// Those of the period.
+    pub after: CallTotals,
+    /// The slowest that was read of the period.
+    pub example: ExampleSpan,
+    /// TraceQL for such spans; null if it would be too long.
+    pub query: Option<String>,
+}
+
+/// Sums over a period, estimated from the traces that were read.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CallTotals {
+    /// The calls.
+    pub calls: f64,
+    /// Those that have failed.
+    pub errors: f64,
+    /// Their durations.
+    pub total_ms: f64,
+    /// The tokens that a language model has read.
+    pub input_tokens: f64,
+    /// Those that it has written.
+    pub output_tokens: f64,
+    /// The traces with such a call that were read.
+    pub read: u64,
 }

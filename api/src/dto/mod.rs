@@ -46,8 +46,8 @@ pub use self::dry_run::{
     KeptVolume, LostOperation, TriedPolicy,
 };
 pub use self::explain::{
-    CallFigures, CallRow, Carrier, Cause, ExplainedOperation, ExplainedPeriod, Explanation,
-    RequestFigures,
+    CallFigures, CallGroup, CallRow, CallTotals, Carrier, Cause, ExplainedOperation,
+    ExplainedPeriod, Explanation, RequestFigures,
 };
 pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
@@ -315,6 +315,12 @@ pub struct FoundTrace {
     /// time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_in: Option<Option<FailedSpan>>,
+    /// With `failures=true`: the operation of a request whose root has `graphql` in its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graphql_operation: Option<String>,
+    /// For each `column`, up to three values that its spans or resources have. It is absent if the spans were not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<Vec<String>>,
     /// Spans that meet the conditions, 16 hexadecimal digits each.
     pub matched_spans: Vec<String>,
     /// With `q`, `text` or `spss`: the sets of spans that the query has left. A node of version 0.1 gives none.

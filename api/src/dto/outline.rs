@@ -24,6 +24,9 @@ pub struct AnnotatedOutline {
     /// The failed spans from which their request has recovered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered: Vec<RecoveredRow>,
+    /// The row and the number, from 1, of each attempt at a call that was retried, with or without success.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<[usize; 2]>,
 }
 
 /// A failed span from which its request has recovered.

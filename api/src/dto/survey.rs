@@ -41,9 +41,9 @@ pub struct DistributionResponse {
 pub struct DifferencesResponse {
     /// The traces that `selected` names.
     pub selected: ComparedTraces,
-    /// All other traces that the filter finds, or the healthy ones of `othersQuery`.
+    /// All other traces that the filter finds, or those of `othersQuery`.
     pub others: ComparedTraces,
-    /// If the filter asks for failures and the failed traces are selected: the filter without those conditions.
+    /// If all traces of the filter are selected: the filter without its conditions on failures, or else `baseline`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub others_query: Option<String>,
     /// The greatest difference first; attributes that only say that something failed are last.

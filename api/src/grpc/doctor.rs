@@ -24,6 +24,7 @@ impl Queries {
                 ..range(message.from_unix_nano, message.to_unix_nano)
             },
             services: message.services,
+            scope: Default::default(),
             is_settled: message.settled,
             limit: given(message.limit.into()),
             timeout_ms: given(message.timeout_ms),

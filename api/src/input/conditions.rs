@@ -11,6 +11,7 @@ use crate::input::declared::{self, Declared, Kind};
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::check_text;
+use crate::input::scope::ScopeInput;
 use crate::input::search_text::{is_query, read_text};
 use crate::input::tag::{KINDS, STATUSES, read_tag};
 use crate::input::time::ms_to_nanos;
@@ -206,6 +207,8 @@ impl From<Test> for Condition {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
     pub(crate) list: Vec<Condition>,
+    /// The environment and the namespace. They stand apart, because a page keeps them out of its query.
+    pub(crate) scope: Vec<Predicate>,
     /// Whether `q` or `text` was given. Then a search shows the matching spans by default.
     pub(crate) has_query: bool,
     /// Whether `text` is a whole query, and not conditions or words.
@@ -232,6 +235,7 @@ impl Declared for Conditions {
             .into_iter()
             .chain(PARAMETERS.map(|one| (one.name, one.kind, one.about)));
         all.map(|(name, kind, about)| declared::Parameter::new(name, kind, about))
+            .chain(ScopeInput::parameters())
             .collect()
     }
 
@@ -240,6 +244,7 @@ impl Declared for Conditions {
         let (query, text) = (parameters.one("q")?, parameters.one("text")?);
         let mut conditions = Self {
             list: Vec::new(),
+            scope: ScopeInput::from_parameters(parameters)?.conditions()?,
             has_query: query.is_some() || text.is_some(),
             text_is_query: text.as_deref().is_some_and(is_query),
             forbids_sample: query
@@ -311,6 +316,7 @@ impl Conditions {
                 }
             }
         }
+        parts.on_span.extend(self.scope);
         parts.finish()?;
         let Some(mut metrics) = metrics else {
             return Ok(Statement::Search(parts.narrow(search)));

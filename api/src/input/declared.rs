@@ -219,6 +219,7 @@ macro_rules! written {
 
 written! { |self|
     String => self.clone(),
+    bool => self.to_string(),
     u32 => self.to_string(),
     u64 => self.to_string(),
     UnixNanos => format_instant(*self),

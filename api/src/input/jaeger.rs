@@ -168,9 +168,7 @@ impl JaegerSearch {
         list.extend(durations(parameters, version)?);
         let conditions = Conditions {
             list,
-            has_query: false,
-            text_is_query: false,
-            forbids_sample: false,
+            ..Conditions::default()
         };
         let (from, to) = range(parameters, version, now)?;
         Ok(Self {

@@ -9,6 +9,7 @@ pub(crate) mod jaeger;
 pub(crate) mod oracle;
 pub(crate) mod parameters;
 pub(crate) mod query;
+pub(crate) mod scope;
 pub(crate) mod search_text;
 pub(crate) mod series;
 pub(crate) mod services;

@@ -11,6 +11,7 @@ use crate::analysis::doctor::{Diagnosis, DoctorRequest, diagnose};
 use crate::dto::DoctorResponse;
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
+use crate::input::scope::ScopeInput;
 use crate::input::time::now;
 use crate::limits::{
     DEFAULT_DOCTOR_LOOKBACK_NANOS, DEFAULT_DOCTOR_TRACES, DOCTOR_SETTLING_NANOS, MAX_CONDITIONS,
@@ -25,6 +26,7 @@ declare! {
         range: RangeInput;
         /// Only traces with a span of any of these services.
         services: Vec<String> = "service", Kind::Texts;
+        scope: ScopeInput;
         /// All programs have sent everything, as after a test: the range ends now, and open traces count.
         is_settled: bool = "settled", Kind::Flag;
         /// The most traces, the newest first.
@@ -81,7 +83,12 @@ impl Doctor {
         Ok(DoctorRequest {
             search: SearchRequest {
                 tenant,
-                filter: SearchFilter { from, to, ..filter },
+                filter: SearchFilter {
+                    query: self.scope.narrow(filter.query)?,
+                    from,
+                    to,
+                    ..filter
+                },
                 limit: MAX_SEARCH_LIMIT,
                 order: SearchOrder::Newest,
                 cursor: None,

@@ -12,6 +12,7 @@ use crate::input::conditions::Conditions;
 use crate::input::declared::{Declared, Kind, declare};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, timeout_ms};
+use crate::input::scope::ScopeInput;
 use crate::input::time::{format_second, now};
 use crate::limits::{DEFAULT_EXPLAIN_TIMEOUT_MS, DEFAULT_EXPLAINED_PERIOD, MAX_QUERY_TIMEOUT_MS};
 use crate::server::error::ApiError;
@@ -38,6 +39,14 @@ declare! {
         operation: Option<String> = "operation", Kind::Text;
         /// Only traces that this TraceQL finds, in both periods.
         q: Option<String> = "q", Kind::Text;
+        /// Only traces of this `deployment.environment.name`, or `(none)`.
+        environment: Option<String> = "environment", Kind::Text;
+        /// Only traces of this `service.namespace`, or `(none)`.
+        namespace: Option<String> = "namespace", Kind::Text;
+        /// Looks for the minutes in which the trouble began and ended, and compares those with the time before.
+        find_onset: Option<bool> = "findOnset", Kind::Flag;
+        /// Adds `calls`, and with `operation` its `callers`.
+        calls: Option<bool> = "calls", Kind::Flag;
         /// The time limit in milliseconds.
         timeout_ms: Option<u64> = "timeoutMs", Kind::Integer(1, MAX_QUERY_TIMEOUT_MS, Some(DEFAULT_EXPLAIN_TIMEOUT_MS));
     }
@@ -50,7 +59,7 @@ impl Question for Explain {
 
 impl Operation for Explain {
     const ROUTE: Route = Route {
-        tool_lists: &["causes", "hints", "operations", "tree"],
+        tool_lists: &["causes", "hints", "operations", "calls", "callers", "tree"],
         ..Route::get("explain", "/v1/explain", "explain")
     };
     type Found = Explanation;
@@ -66,15 +75,28 @@ impl Operation for Explain {
             self.operation.iter().filter(|name| !name.contains('…')),
         );
         let times = [self.from, self.to, self.baseline_from, self.baseline_to];
+        let finds_onset = self.find_onset == Some(true);
+        if finds_onset && self.baseline_from.or(self.baseline_to).is_some() {
+            return Err(ApiError::invalid(
+                "findOnset",
+                "`findOnset` chooses the baseline, so leave out `baselineFrom` and `baselineTo`",
+            ));
+        }
         let request = ExplainRequest {
             tenant,
             periods: self.periods(now)?,
-            are_defaults: self.last.is_none() && times == [None; 4],
+            are_defaults: finds_onset || self.last.is_none() && times == [None; 4],
+            finds_onset,
+            with_calls: self.calls == Some(true),
             query: Conditions::from_all(conditions)?.into_search()?,
             timeout_ms: timeout_ms(self.timeout_ms.or(Some(DEFAULT_EXPLAIN_TIMEOUT_MS)))?,
             service: self.service,
             operation: self.operation,
             now,
+            scope: ScopeInput {
+                environment: self.environment,
+                namespace: self.namespace,
+            },
         };
         let mut answer = explain(
             node.query(),

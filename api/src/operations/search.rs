@@ -7,23 +7,27 @@ use super::survey::Sharing;
 use super::{Backend, Operation, Route};
 use crate::analysis::budget::Budget;
 use crate::analysis::search::ResultPage;
-use crate::analysis::survey::{Selection, Surveyor, add_failures, search_selected};
+use crate::analysis::survey::{Selection, Surveyor, add_columns, search_selected};
 use crate::analysis::words::resolve_search;
 use crate::dto::{FoundTrace, SearchResponse};
 use crate::input::cursor::PageCursor;
 use crate::input::declared::{Kind, declare};
 use crate::input::query::SearchInput;
 use crate::input::time::now;
+use crate::limits::MAX_RESULT_COLUMNS;
 use crate::server::error::ApiError;
 
 declare! {
     /// Finds traces. The range is that of the starts of their earliest spans.
     pub(crate) struct Search {
         input: SearchInput;
-        /// Only some of them: `failed`, `slow` (the slowest 5 %), `all`, or `FROM,TO,MIN_MS,MAX_MS`, whose parts may be empty.
+        /// Only some of them: `failed`, `slow` (the slowest 5 %), `outliers` (the slowest 5 % of each root operation), `all`,
+        /// or `FROM,TO,MIN_MS,MAX_MS`, whose parts may be empty.
         selection: Option<Selection> = "selected", Kind::Text;
         /// Adds the first failure of each trace, for up to 50 traces.
         with_failures: bool = "failures", Kind::Flag;
+        /// Adds the values of this attribute in any span or resource, for up to 50 traces and 8 attributes.
+        columns: Vec<String> = "column", Kind::Texts;
         sharing: Sharing;
     }
 }
@@ -34,9 +38,14 @@ impl Operation for Search {
     type Response = SearchResponse;
 
     async fn run(self, node: &Backend, tenant: TenantId) -> Result<SearchResponse, ApiError> {
-        let reader = self
-            .with_failures
-            .then(|| self.sharing.reader(node, &tenant));
+        if self.columns.len() > MAX_RESULT_COLUMNS {
+            return Err(ApiError::invalid(
+                "column",
+                format!("`column` may be given at most {MAX_RESULT_COLUMNS} times"),
+            ));
+        }
+        let wanted = (self.with_failures, self.columns.clone());
+        let reader = (wanted.0 || !wanted.1.is_empty()).then(|| self.sharing.reader(node, &tenant));
         let (page, request, budget) = self.page(node, tenant.clone()).await?;
         let found = |(trace, cut_by)| FoundTrace {
             cut_by,
@@ -55,7 +64,7 @@ impl Operation for Search {
             receipt: page.receipt.into(),
         };
         if let Some(reader) = reader {
-            add_failures(reader, &mut response.traces, budget).await;
+            add_columns(reader, &mut response.traces, wanted, budget).await;
         }
         Ok(response)
     }
@@ -71,10 +80,6 @@ impl Search {
         let (mut input, selection, query) = (self.input, self.selection, node.query());
         resolve_search(query, &tenant, &mut input).await?;
         let (range, cursor, hints) = (input.range, input.page_cursor()?, input.hints);
-        if selection.is_some() && input.order == SearchOrder::Slowest {
-            let message = "`order=slowest` and `selected` exclude each other";
-            return Err(ApiError::invalid("order", message));
-        }
         let request = match &selection {
             None => input.into_newest_request(tenant, now())?,
             // The columns of the heat map end now.
@@ -107,15 +112,16 @@ async fn selected(
     cursor: Option<PageCursor>,
     budget: Budget,
 ) -> Result<ResultPage, ApiError> {
-    let filter = &surveyor.request.filter;
+    let (filter, order) = (&surveyor.request.filter, surveyor.request.order);
     let min_duration = cursor.and_then(|cursor| cursor.min_duration);
     let page = search_selected(surveyor, &selection, min_duration, budget).await?;
     let next_cursor = page.answer.next.map(|after| PageCursor {
         from: filter.from,
         to: filter.to,
         after,
-        order: SearchOrder::Newest,
-        min_duration: page.min_duration,
+        order,
+        // In the order of durations, a threshold that moves only moves the end of the list.
+        min_duration: page.min_duration.filter(|_| order == SearchOrder::Newest),
     });
     let next_cursor = next_cursor.map(|cursor| cursor.encode());
     let (query, request) = (surveyor.query, surveyor.request);

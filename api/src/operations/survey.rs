@@ -2,11 +2,13 @@
 
 use spandrel_model::ids::TenantId;
 use spandrel_model::limits::MAX_SURVEY_COLUMNS;
+use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::search::SearchRequest;
+use spandrel_model::traceql;
 
 use super::{Backend, Operation, Route};
 use crate::analysis::budget::Budget;
-use crate::analysis::survey::{self, ComparedValues, Selection, Surveyor, TraceReader};
+use crate::analysis::survey::{self, ComparedValues, Comparison, Selection, Surveyor, TraceReader};
 use crate::analysis::words::resolve_search;
 use crate::dto::{DifferencesResponse, DistributionResponse, OutcomesResponse};
 use crate::input::declared::{Kind, TIMEOUT, declare};
@@ -92,6 +94,8 @@ declare! {
         input: SearchInput;
         /// The traces to compare with the others, written as for a search; by default `failed`.
         selection: Option<Selection> = "selected", Kind::Text;
+        /// TraceQL for the traces to compare with if the search leaves no others; `{}` for all.
+        baseline: Option<String> = "baseline", Kind::Text;
         /// Also compares the hosts, path segments and parameters of addresses.
         with_parts: bool = "parts", Kind::Flag;
         sharing: Sharing;
@@ -103,17 +107,36 @@ impl Operation for Differences {
     type Found = DifferencesResponse;
     type Response = DifferencesResponse;
 
-    async fn run(self, node: &Backend, tenant: TenantId) -> Result<Self::Found, ApiError> {
+    async fn run(mut self, node: &Backend, tenant: TenantId) -> Result<Self::Found, ApiError> {
         let selection = self.selection.unwrap_or(Selection::Failed);
         let compared = if self.with_parts {
             ComparedValues::WithParts
         } else {
             ComparedValues::Whole
         };
+        resolve_search(node.query(), &tenant, &mut self.input).await?;
+        let mut unscoped = self.input.conditions.clone();
+        let scope = std::mem::take(&mut unscoped.scope);
+        let baseline = self.baseline.map(|text| match traceql::parse(&text) {
+            Ok(Statement::Search(query)) => Ok(scope
+                .into_iter()
+                .map(Spansets::from)
+                .fold(query, Spansets::and)),
+            _ => Err(ApiError::invalid(
+                "baseline",
+                "`baseline` must be TraceQL that finds traces, such as `{}`",
+            )),
+        });
+        let comparison = Comparison {
+            selection,
+            compared,
+            baseline: baseline.transpose()?,
+            shown: unscoped.into_search()?,
+        };
         let (budget, request) = checked(node, tenant, self.input).await?;
         let surveyor = self.sharing.surveyor(node, &request);
         let reader = self.sharing.reader(node, &request.tenant);
-        Ok(survey::differences(&surveyor, reader, (&selection, compared), budget).await?)
+        Ok(survey::differences(&surveyor, reader, comparison, budget).await?)
     }
 }
 

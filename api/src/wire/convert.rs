@@ -215,6 +215,8 @@ impl From<proto::FoundTrace> for dto::FoundTrace {
             cut_by: trace.cut_by,
             span_sets: converted(trace.span_sets),
             failed_in: None,
+            graphql_operation: None,
+            columns: Vec::new(),
         }
     }
 }

@@ -10,6 +10,7 @@ use spandrel_api::time::format_second;
 use spandrel_model::ids::UnixNanos;
 
 use super::connect;
+use super::misspelled::warn_of_services;
 use crate::cli::{ClientArgs, StartRange, instant, name_default};
 use crate::output::{Judgement, colour, receipt_line, table, wrong_arguments};
 use crate::waterfall::{Colour, Style, escape};
@@ -39,6 +40,9 @@ pub struct ExplainArgs {
     pub operation: Option<String>,
     /// Only traces that this TraceQL finds, in both periods
     pub query: Option<String>,
+    /// Find the minutes in which the trouble began and ended, and compare those with the time before
+    #[arg(long, conflicts_with_all = ["baseline_from", "baseline_to"])]
+    pub find_onset: bool,
     /// Show the calls of the operation that has lost most time
     #[arg(long)]
     pub tree: bool,
@@ -56,12 +60,17 @@ pub async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     (asked.from, asked.to, asked.last) = (args.range.from, args.range.to, args.range.last);
     (asked.baseline_from, asked.baseline_to) = (args.baseline_from, args.baseline_to);
     (asked.service, asked.operation, asked.q) = (args.service, args.operation, args.query);
-    let answer = match connect(&args.client).await?.ask(&asked).await {
+    let client = connect(&args.client).await?;
+    asked.find_onset = args.find_onset.then_some(true);
+    let answer = match client.ask(&asked).await {
         Err(ClientError::Refused(detail)) if detail.code == "invalid" => {
             return Ok(wrong_arguments(detail.message));
         }
         other => other?,
     };
+    if answer.period.traces == 0 && answer.baseline.traces == 0 {
+        warn_of_services(&client, asked.service.as_slice()).await;
+    }
     let text = if args.client.json {
         serde_json::to_string_pretty(&answer)? + "\n"
     } else {
@@ -166,10 +175,11 @@ fn render_tree(rows: &[CallRow]) -> String {
 }
 
 fn row_name(row: &CallRow) -> String {
+    let operation = row.statement.as_ref().unwrap_or(&row.operation);
     let name = match &row.peer {
         Some(peer) if row.is_gap => format!("hop to {peer}"),
-        Some(peer) => format!("{} {} ({peer})", row.service, row.operation),
-        None => format!("{} {}", row.service, row.operation),
+        Some(peer) => format!("{} {operation} ({peer})", row.service),
+        None => format!("{} {operation}", row.service),
     };
     format!(
         "{}{}{}",

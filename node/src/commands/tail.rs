@@ -209,6 +209,8 @@ mod tests {
             policy: String::new(),
             probability: 1.0,
             failed_in: None,
+            graphql_operation: None,
+            columns: Vec::new(),
             cut_by: Vec::new(),
             matched_spans: Vec::new(),
             span_sets: Vec::new(),

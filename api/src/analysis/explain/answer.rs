@@ -49,6 +49,11 @@ pub(super) fn answer(
         with_dropped: notes.with_dropped[side],
     });
     let narrowing = Narrowing(request.query.clone());
+    let ([calls, callers], lacks_calls) = record
+        .calls
+        .as_ref()
+        .map(|it| it.rows(record))
+        .unwrap_or_default();
     Explanation {
         verdict: verdict.to_owned(),
         summary,
@@ -62,12 +67,15 @@ pub(super) fn answer(
             .map(|root| root.row(record, request))
             .collect(),
         tree,
+        calls,
+        callers,
+        is_onset: false,
         hints: notes.hints,
         is_estimate: [&baseline, &period]
             .iter()
             .any(|side| side.read != side.traces)
             || !notes.receipt.is_complete(),
-        is_cut: notes.is_cut || lacks_rows || roots.len() > MAX_EXPLAINED_ROOTS,
+        is_cut: notes.is_cut || lacks_rows || lacks_calls || roots.len() > MAX_EXPLAINED_ROOTS,
         period,
         baseline,
         receipt: notes.receipt.into(),

@@ -62,7 +62,9 @@ impl Record {
             let is_implied = count > least && of_first.iter().all(|one| self.has(one, value));
             let value = self.values.value(value);
             let is_news = value.key == VERSION
-                || !is_implied && (!value.owner.is_resource || processes.insert(count));
+                || !is_implied
+                    && (!(value.owner.is_resource || names_host(&value.key))
+                        || processes.insert(count));
             is_news && texts.insert((&value.key, &value.text))
         });
         if let Some(version) = found
@@ -109,4 +111,10 @@ impl Record {
             || usual.weight() > early.weight()
                 && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING
     }
+}
+
+/// Whether an attribute of a span has the address of a process.
+fn names_host(key: &str) -> bool {
+    key.split(['.', '_'])
+        .any(|word| ["host", "server"].contains(&word))
 }

@@ -81,6 +81,7 @@ impl Record {
         let inside = carriers
             .first()
             .and_then(|value| self.figure_with(*value, change, &sides, means[AFTER]));
+        let reason = self.reason(change, &sides[AFTER]).unwrap_or_default();
         let [usual, example] = self.examples(change, sides, carriers.first().copied());
         let service = self.places.services.text(change.service);
         Cause {
@@ -100,7 +101,7 @@ impl Record {
             added_ms: short(change.added_ms),
             request_share: short((change.traces / self.totals[AFTER]).min(1.0)),
             summary: format!(
-                "{service}: {}{}{}",
+                "{service}: {}{}{}{reason}",
                 self.sentence(change, means),
                 String::from_iter(attributes.iter().map(clause)),
                 inside.unwrap_or_default()
@@ -204,9 +205,12 @@ impl Record {
                     Role::Work => "; a job that has ended looks the same",
                     _ => "",
                 };
-                format!(
-                    "{name} has stopped, and the service has no spans in {share} of the period{job}"
-                )
+                let part = if means[AFTER] < 1.0 {
+                    format!("{share} of ")
+                } else {
+                    String::new()
+                };
+                format!("{name} has stopped, and the service has no spans in {part}the period{job}")
             }
             (_, Some(silent)) => format!(
                 "{} has no span for {share} of the {calls} from {service}, was {share_was}",

@@ -21,6 +21,7 @@ use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::probe::Probe;
 use crate::analysis::services::statistics;
 use crate::input::query::RangeInput;
+use crate::input::scope::ScopeInput;
 use crate::input::services::StatisticsInput;
 use crate::input::time::format_second;
 
@@ -45,6 +46,8 @@ struct Drawn {
 pub(super) struct Chooser<'a> {
     pub(super) query: &'a dyn Query,
     pub(super) request: &'a mut ExplainRequest,
+    /// The request's query within its scope.
+    pub(super) traces: Spansets,
     /// The policies in force that give every trace a chance.
     pub(super) samplers: Vec<String>,
     pub(super) budget: Budget,
@@ -79,10 +82,10 @@ impl Chooser<'_> {
                 self.budget.half(),
             )
         };
-        if !request.are_defaults || probe.finds(request.query.clone()).await != Some(false) {
+        if !request.are_defaults || probe.finds(self.traces.clone()).await != Some(false) {
             return Ok(None);
         }
-        let draw = |dropped| self.draw(&request.query, request.settled(AFTER), dropped);
+        let draw = |dropped| self.draw(&self.traces, request.settled(AFTER), dropped);
         let mut drawn = draw(DroppedTraces::LeftOut).await?;
         if !self.is_fair(&drawn) {
             drawn = draw(DroppedTraces::Included).await?;
@@ -101,13 +104,7 @@ impl Chooser<'_> {
             receipt: Receipt::empty(period.start, period.end),
             ..Notes::default()
         };
-        let kept = |side| {
-            self.draw(
-                &request.query,
-                request.settled(side),
-                DroppedTraces::LeftOut,
-            )
-        };
+        let kept = |side| self.draw(&self.traces, request.settled(side), DroppedTraces::LeftOut);
         let mut drawn = [kept(BEFORE).await?, kept(AFTER).await?];
         // Both periods are treated alike, so that the traces which a `drop` policy removes make no difference.
         let are_enough = drawn
@@ -135,7 +132,7 @@ impl Chooser<'_> {
     ) -> Result<(), PortError> {
         let (period, name) = (self.request.settled(side), ["baseline", "period"][side]);
         let mut all = self
-            .draw(&self.request.query, period.clone(), DroppedTraces::Included)
+            .draw(&self.traces, period.clone(), DroppedTraces::Included)
             .await?;
         let (since, mut is_fair) = (all.receipt.dropped_since, self.is_fair(kept));
         if since > period.start {
@@ -151,7 +148,7 @@ impl Chooser<'_> {
             let part = since..period.end;
             let factor = seconds(&period) / seconds(&part);
             all = self
-                .draw(&self.request.query, part, DroppedTraces::Included)
+                .draw(&self.traces, part, DroppedTraces::Included)
                 .await?;
             all.sample
                 .values_mut()
@@ -295,11 +292,18 @@ fn stored_size(traces: &[SampledTrace]) -> f64 {
 pub(super) async fn counted_spans(
     query: &dyn Query,
     tenant: &TenantId,
-    service: Option<&str>,
+    service: Option<(&str, &ScopeInput)>,
     period: &Period,
     budget: Budget,
 ) -> Result<(u64, Period), PortError> {
+    let (service, scope) = service.unzip();
+    let ScopeInput {
+        environment,
+        namespace,
+    } = scope.cloned().unwrap_or_default();
     let input = StatisticsInput {
+        environment,
+        namespace,
         range: RangeInput::new(None, (Some(period.start), Some(period.end))),
         services: Vec::from_iter(service.map(str::to_owned)),
         timeout_ms: Some(budget.left_ms()),

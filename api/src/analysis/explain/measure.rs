@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use spandrel_model::meaning::{ResponseCode, Role};
+use spandrel_model::meaning::{Failure, Meaning, ResponseCode, Role};
 use spandrel_model::otlp::{links_of, visit_attributes, visit_spans};
 
 use super::places::PlaceId;
@@ -33,8 +33,12 @@ pub(super) struct Context<'a> {
     pub(super) server: Option<usize>,
     /// The durations of all of them.
     served_nanos: i64,
-    is_answered: bool,
+    pub(super) is_answered: bool,
     has_failure_below: bool,
+    /// It only reports the failure of its server, as the span does in which ASGI sends the status.
+    is_echo: bool,
+    /// It has retried a call, so its own time has the pauses between the attempts.
+    has_retried: bool,
     /// Whether its last child has a failure. Then it may have left out further calls.
     has_broken_off: Option<bool>,
 }
@@ -45,7 +49,7 @@ pub(super) struct Measured<'a> {
     pub(super) contexts: Vec<Context<'a>>,
     pub(super) root: usize,
     /// The step with the error that has ended the request.
-    fatal: Option<usize>,
+    pub(super) fatal: Option<usize>,
     /// By key and by the resources at both ends.
     tallies: BTreeMap<(Key, SetId, Option<SetId>), Tally>,
 }
@@ -94,6 +98,13 @@ fn batch_of(step: &Step<'_>, message: &[u8]) -> u16 {
     count.max(1)
 }
 
+/// Whether internal work has failed with nothing but the code of a response.
+fn only_has_code(step: &Step<'_>, message: &[u8]) -> bool {
+    let failure = (step.span.is_error && step.span.role == Role::Work)
+        .then(|| Failure::of(message, &Meaning::default()));
+    failure.is_some_and(|it| it.code.is_some() && !it.has_words())
+}
+
 impl Record {
     pub(super) fn add(&mut self, planned: Planned, pieces: &[Bytes]) {
         let Some((spans, messages)) = spans_of(pieces) else {
@@ -130,7 +141,15 @@ impl Record {
         }
         self.observe(&trace);
         self.note_handover(&trace, planned.side);
-        self.tree.add(self.traces.len(), &trace, &self.places);
+        let in_tree = self.tree.add(self.traces.len(), &trace, &self.places);
+        if let Some(calls) = &mut self.calls {
+            calls.add(self.traces.len(), &trace, &in_tree);
+        }
+        let reasons = trace.reasons(&self.places);
+        self.text_bytes += reasons
+            .values()
+            .map(|one| size_of_val(one) + one.text.len())
+            .sum::<usize>();
         let services = BTreeSet::from_iter(
             trace
                 .contexts
@@ -138,13 +157,14 @@ impl Record {
                 .map(|one| self.places[one.place].service),
         );
         let traits = trace.traits(self);
-        self.trait_bytes += traits
+        self.text_bytes += traits
             .iter()
             .map(|(key, value)| key.len() + value.len())
             .sum::<usize>();
         self.traces.push(Trace {
             planned,
             root: trace.contexts[root].place,
+            reasons,
             traits,
             is_refused: trace.is_refused(),
             scope: trace.waits.steps[root].span.scope,
@@ -182,6 +202,7 @@ impl Record {
                 resource,
                 entry,
                 batch: batch_of(step, message),
+                is_echo: entry != at && steps[entry].span.is_error && only_has_code(step, message),
                 ..Context::default()
             });
         }
@@ -261,9 +282,11 @@ impl Measured<'_> {
     fn look_below(&mut self) {
         let steps = &self.waits.steps;
         for (at, step) in steps.iter().enumerate().rev() {
-            let has_failure = step.span.is_error || self.contexts[at].has_failure_below;
+            let has_failure = step.span.is_error && !self.contexts[at].is_echo
+                || self.contexts[at].has_failure_below;
             let Some(parent) = step.parent else { continue };
             let above = &mut self.contexts[parent];
+            above.has_retried |= step.is_attempt;
             above.is_answered |= answers(step, &steps[parent]);
             if !step.span.role.consumes() {
                 above.has_failure_below |= has_failure;
@@ -306,7 +329,7 @@ impl Measured<'_> {
             None => {
                 self.measure_failure(at);
                 // Fetching takes longer when a queue has fewer messages.
-                if is_whole && span.role != Role::Receive {
+                if is_whole && span.role != Role::Receive && !context.has_retried {
                     self.tally(at, Measure::Time, ms(own_nanos), waited);
                 }
             }
@@ -353,7 +376,9 @@ impl Measured<'_> {
         };
         let has_failed =
             !is_cancelled && (step.span.is_error || caller.span.is_error && !is_innocent());
-        let has_begun = has_failed && (step.is_fatal || !self.contexts[at].has_failure_below);
+        let has_begun = has_failed
+            && !self.contexts[at].is_echo
+            && (step.is_fatal || !self.contexts[at].has_failure_below);
         self.tally(
             at,
             Measure::Failed,

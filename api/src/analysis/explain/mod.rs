@@ -1,5 +1,6 @@
 //! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
 //!
+//! `onset` may first move the periods to the trouble.
 //! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
 //! `record`. `matching`, `mix` and `newcomers` make the periods comparable. `changes`, `canary`, `queues` and `silence` test
 //! them, and `blame` gives each change to a service. `answer` writes the response, with the `doubts`.
@@ -21,16 +22,18 @@ mod matching;
 mod measure;
 mod mix;
 mod newcomers;
+mod onset;
 mod places;
 mod plan;
 mod queues;
 mod reading;
+mod reasons;
 mod record;
 mod roots;
 mod silence;
 mod slower_root;
 mod statistics;
-mod tree;
+mod tables;
 mod values;
 
 use std::ops::Range;
@@ -53,12 +56,15 @@ use super::slots::{AnalysisSlots, offloaded};
 use super::survey::differences::healthy::{is_about_failure, without};
 use super::survey::differences::template::Template;
 use crate::dto::Explanation;
+use crate::input::scope::ScopeInput;
 
 /// The places of the two sides in a pair.
 const BEFORE: usize = 0;
 const AFTER: usize = 1;
 /// The percent of the remaining time in which traces are read. The rest is for confirming silence.
 const READING_PERCENT: u32 = 90;
+/// The percent of the time limit for the counts that show the onset.
+const ONSET_PERCENT: u32 = 10;
 
 /// A range of the starts of traces.
 pub(crate) type Period = Range<UnixNanos>;
@@ -71,7 +77,11 @@ pub(crate) struct ExplainRequest {
     pub(crate) periods: [Period; 2],
     /// The client has named no time, so the periods may shrink to the data.
     pub(crate) are_defaults: bool,
+    pub(crate) finds_onset: bool,
+    pub(crate) with_calls: bool,
+    /// It lacks the scope, as do the queries of the answer.
     pub(crate) query: Spansets,
+    pub(crate) scope: ScopeInput,
     pub(crate) service: Option<String>,
     pub(crate) operation: Option<String>,
     pub(crate) timeout_ms: u64,
@@ -167,6 +177,37 @@ pub(crate) async fn explain(
     let widened = request.widen();
     let budget = Budget::new(request.timeout_ms);
     let _turn = slots.long_turn(budget.half()).await?;
+    let mut found = None;
+    if request.finds_onset
+        && let Some(periods) = onset::periods(query, &request, budget.share(ONSET_PERCENT)).await
+    {
+        let moved = ExplainRequest {
+            periods,
+            are_defaults: false,
+            ..request.clone()
+        };
+        // Counts only suggest the times. Without a cause in them, the whole period is compared.
+        let answer = compare(query, admin, slots, moved, budget.half()).await?;
+        found = (!answer.causes.is_empty()).then_some(Explanation {
+            is_onset: true,
+            ..answer
+        });
+    }
+    let mut answer = match found {
+        Some(answer) => answer,
+        None => compare(query, admin, slots, request, budget).await?,
+    };
+    answer.hints.extend(widened);
+    Ok(answer)
+}
+
+async fn compare(
+    query: &dyn Query,
+    admin: &dyn Admin,
+    slots: &AnalysisSlots,
+    mut request: ExplainRequest,
+    budget: Budget,
+) -> Result<Explanation, PortError> {
     let settings = admin.settings();
     let policy = offloaded(move || Ok(PolicyFile::in_force(&*settings))).await?;
     let chooser = Chooser {
@@ -175,10 +216,10 @@ pub(crate) async fn explain(
             .map(|file| file.policies.samplers(&request.tenant))
             .unwrap_or_default(),
         budget: budget.share(choice::TIME_PERCENT),
+        traces: request.scope.narrow(request.query.clone())?,
         request: &mut request,
     };
     let (samples, mut notes) = chooser.choose().await?;
-    notes.hints.extend(widened);
     let plan = Plan::new(samples);
     let record = slots.begin(Record::new(&request)).await?;
     let reading = reading::read(

@@ -2,17 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::meaning::{Endpoint, Meaning, Role, authority};
+use spandrel_model::meaning::{Endpoint, Meaning, Request, Role, authority};
 
 use crate::analysis::outline::Step;
 use crate::analysis::spans::{Name, Names, beginning};
 use crate::analysis::survey::differences::narrowing::{of_endpoint, of_operation};
 use crate::analysis::survey::differences::template::{Template, shortened};
-use crate::limits::{MAX_EXPLAINED_KEYS, MAX_SURVEYED_TEXT_BYTES};
+use crate::limits::{MAX_EXPLAINED_KEYS, MAX_EXPLAINED_STATEMENTS, MAX_SURVEYED_TEXT_BYTES};
 
 pub(super) type PlaceId = usize;
 
-/// The spans of a service with one name, role and peer.
+/// Statements that begin with these words are told apart. The commands of a cache have keys in place of literals.
+const SQL_VERBS: [&str; 7] = [
+    "select", "insert", "update", "delete", "with", "call", "merge",
+];
+/// A longer statement loses its list of columns in a sentence, and at twice the length its end.
+const SHORT_STATEMENT_BYTES: usize = 90;
+
+/// The service, role, name, host and port of a place.
+type Namesakes = (Name, Role, Template, Template, u16);
+
+/// The spans of a service with one name, role, peer and SQL statement.
 pub(super) struct Place {
     pub(super) service: Name,
     pub(super) role: Role,
@@ -23,12 +33,15 @@ pub(super) struct Place {
     pub(super) peer: String,
     /// The TraceQL for that peer, while all have the same.
     endpoint: Option<String>,
+    /// The key and the text of their statement.
+    statement: Option<(String, Template)>,
 }
 
 #[derive(Default)]
 pub(super) struct Places {
     pub(super) services: Names,
-    numbers: BTreeMap<(Name, Role, Template, Template, u16), PlaceId>,
+    numbers: BTreeMap<Namesakes, BTreeMap<Option<Template>, PlaceId>>,
+    statements: usize,
     all: Vec<Place>,
     pub(super) bytes: usize,
 }
@@ -76,7 +89,14 @@ impl Places {
             Template::of(&host),
             port,
         );
-        if let Some(&number) = self.numbers.get(&key) {
+        let (namesakes, (most_of_name, most)) = (self.numbers.get(&key), MAX_EXPLAINED_STATEMENTS);
+        let known = |text: Option<Template>| namesakes?.get(&text).copied();
+        let has_room = namesakes.map_or(0, BTreeMap::len) < most_of_name && self.statements < most;
+        let statement = (role == Role::Query).then(|| sql_of(message)).flatten();
+        let statement =
+            statement.filter(|(_, text)| has_room || known(Some(text.clone())).is_some());
+        let text = statement.as_ref().map(|(_, text)| text.clone());
+        if let Some(number) = known(text.clone()) {
             let place = &mut self.all[number];
             if place.name != step.name {
                 key.2.as_str().clone_into(&mut place.name);
@@ -92,7 +112,12 @@ impl Places {
         let endpoint = (has_host && host.len() <= MAX_SURVEYED_TEXT_BYTES)
             .then(|| of_endpoint(&Endpoint::of(message, &meaning)));
         let name = shortened(step.name);
-        self.bytes += 3 * (size_of::<Place>() + name.len() + peer.len());
+        self.bytes += 3
+            * (size_of::<Place>()
+                + name.len()
+                + peer.len()
+                + text.as_ref().map_or(0, |it| it.as_str().len()));
+        self.statements += usize::from(text.is_some());
         self.all.push(Place {
             service,
             role,
@@ -100,8 +125,12 @@ impl Places {
             name,
             peer,
             endpoint: endpoint.flatten(),
+            statement,
         });
-        self.numbers.insert(key, self.all.len() - 1);
+        self.numbers
+            .entry(key)
+            .or_default()
+            .insert(text, self.all.len() - 1);
         Some(self.all.len() - 1)
     }
 
@@ -115,6 +144,7 @@ impl Places {
             name,
             peer: String::new(),
             endpoint: None,
+            statement: None,
         });
         self.all.len() - 1
     }
@@ -127,11 +157,36 @@ impl Places {
         Some(self[place].peer.clone()).filter(|peer| !peer.is_empty())
     }
 
-    /// Its name for a sentence, with its peer.
+    /// Its statement on one short line.
+    pub(super) fn statement(&self, place: PlaceId) -> Option<String> {
+        let (_, template) = self[place].statement.as_ref()?;
+        let mut text = Vec::from_iter(template.as_str().split_whitespace()).join(" ");
+        let lower = text.to_ascii_lowercase();
+        if text.len() > SHORT_STATEMENT_BYTES
+            && lower.starts_with("select ")
+            && let Some(from) = lower.find(" from ")
+        {
+            text.replace_range("select".len()..from, " …");
+        }
+        let start = beginning(&text, 2 * SHORT_STATEMENT_BYTES);
+        Some(if start.len() < text.len() {
+            format!("{start}…")
+        } else {
+            text
+        })
+    }
+
+    /// Its statement or name for a sentence, with its peer.
     pub(super) fn label(&self, place: PlaceId) -> String {
-        match &self[place] {
-            Place { name, peer, .. } if name.contains(peer) => name.clone(),
-            Place { name, peer, .. } => format!("{name} ({peer})"),
+        let (name, peer) = (
+            self.statement(place)
+                .unwrap_or_else(|| self[place].name.clone()),
+            &self[place].peer,
+        );
+        if name.contains(peer) {
+            name
+        } else {
+            format!("{name} ({peer})")
         }
     }
 
@@ -148,14 +203,32 @@ impl Places {
             endpoint,
             ..
         } = &self[place];
-        let own = of_operation(self.service(place), template);
-        let namesakes = self
+        let mut own = of_operation(self.service(place), template);
+        if let Some((key, text)) = &self[place].statement {
+            own = format!("{own} && {}", text.condition(&format!("span.{key}")));
+        }
+        let mut namesakes = self
             .all
             .iter()
             .filter(|other| (other.service, &other.template) == (*service, template));
         match endpoint {
-            Some(endpoint) if namesakes.count() > 1 => format!("{own} && {endpoint}"),
+            Some(endpoint)
+                if namesakes.any(|other| {
+                    other.peer != self[place].peer || other.role != self[place].role
+                }) =>
+            {
+                format!("{own} && {endpoint}")
+            }
             _ => own,
         }
     }
+}
+
+fn sql_of(message: &[u8]) -> Option<(String, Template)> {
+    let (key, text) = Request::of(message).statement?;
+    let (verb, _) = text.trim_start().split_once(char::is_whitespace)?;
+    let is_sql = verb.starts_with("/*")
+        || verb == "--"
+        || SQL_VERBS.iter().any(|it| it.eq_ignore_ascii_case(verb));
+    is_sql.then(|| (key.to_owned(), Template::of_statement(text)))
 }

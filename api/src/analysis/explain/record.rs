@@ -11,8 +11,10 @@ use super::newcomers::Newcomers;
 use super::places::{PlaceId, Places};
 use super::plan::{Planned, Stratum};
 use super::queues::Handover;
+use super::reasons::Reason;
 use super::statistics::ratio;
-use super::tree::CallTree;
+use super::tables::calls::Calls;
+use super::tables::tree::CallTree;
 use super::values::{SetId, Values};
 use crate::analysis::spans::{Name, Scope};
 use crate::dto::ExampleSpan;
@@ -80,6 +82,7 @@ pub(super) struct Trace {
     pub(super) planned: Planned,
     pub(super) root: PlaceId,
     pub(super) traits: Traits,
+    pub(super) reasons: BTreeMap<PlaceId, Reason>,
     /// Its root has answered with the code of an error, without failing itself.
     pub(super) is_refused: bool,
     pub(super) scope: Scope,
@@ -101,6 +104,7 @@ pub(super) struct Record {
     pub(super) places: Places,
     pub(super) values: Values,
     pub(super) tree: CallTree,
+    pub(super) calls: Option<Calls>,
     /// The greatest comes first.
     pub(super) shifts: Vec<Shift>,
     pub(super) newcomers: Vec<Newcomers>,
@@ -112,7 +116,7 @@ pub(super) struct Record {
     pub(super) now: UnixNanos,
     pub(super) spans: usize,
     pub(super) observed: usize,
-    pub(super) trait_bytes: usize,
+    pub(super) text_bytes: usize,
     /// There were too many places or keys.
     pub(super) is_cut: bool,
 }
@@ -121,6 +125,7 @@ impl Record {
     pub(super) fn new(request: &ExplainRequest) -> Self {
         Self {
             tree: CallTree::new(request),
+            calls: request.with_calls.then(|| Calls::new(request)),
             now: request.now,
             ..Self::default()
         }
@@ -128,7 +133,8 @@ impl Record {
 
     pub(super) fn is_full(&self) -> bool {
         let bytes = self.observed * size_of::<Observation>()
-            + self.trait_bytes
+            + self.text_bytes
+            + self.calls.as_ref().map_or(0, |calls| calls.bytes)
             + self.places.bytes
             + self.values.set_bytes
             + self.tree.bytes();

@@ -18,6 +18,7 @@ use super::{AFTER, BEFORE, ExplainRequest, Notes, Period, seconds};
 use crate::analysis::budget::Budget;
 use crate::analysis::probe::Probe;
 use crate::analysis::survey::rounded;
+use crate::input::scope::ScopeInput;
 use crate::input::time::format_second;
 use crate::limits::MAX_CAUSES;
 
@@ -58,7 +59,7 @@ pub(super) async fn confirmed(
     } in suspects(request, record)
     {
         let service = record.places.services.text(change.service);
-        let Some(quiet) = quiet_end(probe, service).await else {
+        let Some(quiet) = quiet_end(probe, service, &request.scope).await else {
             notes.doubt(format!(
                 "`{service}` may have stopped sending spans, but not all traces could be searched"
             ));
@@ -100,14 +101,14 @@ pub(super) async fn confirmed(
 }
 
 /// The end of the probe's range in which a service has no spans; it may be empty.
-async fn quiet_end(probe: Probe<'_>, service: &str) -> Option<Period> {
+async fn quiet_end(probe: Probe<'_>, service: &str, scope: &ScopeInput) -> Option<Period> {
     let after_newest = |probe| async move {
         let Probe {
             range: (start, end),
             ..
         } = probe;
         let found = probe
-            .search(Test::service(service).into(), 1)
+            .search(scope.narrow(Test::service(service).into()).ok()?, 1)
             .await
             .filter(|found| found.receipt.is_complete())?;
         Some(
@@ -128,7 +129,7 @@ async fn quiet_end(probe: Probe<'_>, service: &str) -> Option<Period> {
     let counted = counted_spans(
         probe.query,
         probe.tenant,
-        Some(service),
+        Some((service, scope)),
         &inner,
         probe.budget,
     )

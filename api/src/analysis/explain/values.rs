@@ -9,7 +9,7 @@ use std::sync::Arc;
 use spandrel_model::otlp::{RawValue, visit_attributes, visit_resource_attributes};
 
 use crate::analysis::spans::Name;
-use crate::analysis::survey::differences::attributes::{ARBITRARY_KEYS, is_symptom};
+use crate::analysis::survey::differences::attributes::{is_arbitrary, is_symptom};
 use crate::limits::{MAX_CARRIER_BYTES, MAX_CARRIER_VALUES, MAX_SURVEYED_TEXT_BYTES};
 
 /// The bytes that the tables take for a value or a set, beside its content.
@@ -98,7 +98,7 @@ impl Values {
             || key.contains(".response") && !key.ends_with(".model")
             || key == "http.status_text";
         if is_result
-            || ARBITRARY_KEYS.contains(&key)
+            || is_arbitrary(key, text)
             || key == "service.name"
             || self.value_bytes >= MAX_CARRIER_BYTES
         {

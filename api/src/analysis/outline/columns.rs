@@ -57,12 +57,18 @@ impl Outline {
                 attempts: it.recovered_attempts?,
             })
         });
+        let attempts = self
+            .rows
+            .iter()
+            .enumerate()
+            .map(|(row, it)| [row, it.attempt as usize]);
         let labelled = self.rows.iter().filter(|_| !self.labels.is_empty());
         AnnotatedOutline {
             outline,
             row_labels: labelled.map(|row| number(row.label)).collect(),
             labels: self.labels,
             recovered: recovered.collect(),
+            attempts: attempts.filter(|[_, number]| *number > 0).collect(),
         }
     }
 }

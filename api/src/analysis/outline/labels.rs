@@ -14,7 +14,7 @@ pub(super) struct Call {
     pub(super) label: Option<Name>,
     /// A hash of its host and port.
     pub(super) peer: u64,
-    /// A hash of its URL or statement, or of the id of a consumer's message.
+    /// A hash of its statement or its URL after the host, or of the id of a consumer's message.
     pub(super) request: u64,
 }
 
@@ -32,10 +32,13 @@ impl Call {
             };
         }
         let request = Request::of(span.message);
+        let target = request
+            .url
+            .map(|(_, url)| (request.path(), url.split_once('?').map(|(_, query)| query)));
         Self {
             label: label(span, &request).and_then(|label| labels.number_within(MAX_LABELS, &label)),
             peer: hash((span.host(), span.meaning.port)),
-            request: hash((request.statement, request.url)),
+            request: hash((request.statement, target)),
         }
     }
 }

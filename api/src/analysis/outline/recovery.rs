@@ -57,9 +57,39 @@ struct Retry {
     success_start: i64,
 }
 
-/// Marks each failed call that its request has made again with success, and each consumer with an error whose message was
-/// processed again without any.
-fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>> {
+/// For each node the number of its attempt, whether or not the last one succeeded. It is 0 if nothing was repeated.
+pub(super) fn attempt_numbers(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<u32> {
+    let mut numbers = vec![0; tree.nodes.len()];
+    if spans.iter().any(|span| span.is_error) {
+        for pair in equal_calls(tree, spans, aligned)
+            .iter()
+            .flat_map(|calls| calls.windows(2))
+        {
+            let [(_, first, has_failed), (_, next, _)] = [pair[0], pair[1]];
+            if has_failed && precedes(tree, pair[0], pair[1]) {
+                numbers[first] = numbers[first].max(1);
+                numbers[next] = numbers[first] + 1;
+            }
+        }
+    }
+    numbers
+}
+
+/// The times and the node of a call, and whether it has failed.
+type Attempt = ((i64, i64), usize, bool);
+
+/// Whether a call has ended before the next began, and no other service has answered it.
+fn precedes(tree: &Tree, (times, at, _): Attempt, ((start, _), next, _): Attempt) -> bool {
+    let callees = tree.callees[at].zip(tree.callees[next]);
+    ends_by(times, start) && callees.is_none_or(|(one, other)| one == other)
+}
+
+/// The calls of one request that ask for the same, and the consumers of one message, in the order of their starts.
+fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attempt>> {
+    // A retry may go to another address of the same service.
+    let served = (0..tree.nodes.len())
+        .filter_map(|at| Some((tree.span(spans, at)?.own.call.peer, tree.callees[at]?)));
+    let services = BTreeMap::from_iter(served);
     let mut requests = Vec::with_capacity(tree.nodes.len());
     let mut has_error = vec![false; tree.nodes.len()];
     for (at, node) in tree.nodes.iter().enumerate() {
@@ -97,7 +127,7 @@ fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>
             span.service,
             span.own.name,
             span.queue,
-            call.peer,
+            services.get(&call.peer).ok_or(call.peer),
             call.request,
         );
         equal_calls
@@ -105,17 +135,22 @@ fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>
             .or_default()
             .push((times, at, has_failed));
     }
+    equal_calls
+        .values_mut()
+        .for_each(|calls| calls.sort_unstable());
+    equal_calls.into_values().collect()
+}
+
+/// Marks each failed call that its request has made again with success, and each consumer with an error whose message was
+/// processed again without any.
+fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>> {
     let mut retries = vec![None; tree.nodes.len()];
-    for calls in equal_calls.values_mut() {
-        calls.sort_unstable();
+    for calls in equal_calls(tree, spans, aligned) {
         for run in calls.split_inclusive(|(.., is_error)| !is_error) {
-            let [failed @ .., ((success_start, _), success, false)] = run else {
+            let [failed @ .., success @ ((success_start, _), _, false)] = run else {
                 continue;
             };
-            let failed = failed.iter().filter(|(times, at, _)| {
-                let callees = tree.callees[*at].zip(tree.callees[*success]);
-                ends_by(*times, *success_start) && callees.is_none_or(|(one, other)| one == other)
-            });
+            let failed = failed.iter().filter(|one| precedes(tree, **one, *success));
             let attempts = u32::try_from(failed.clone().count() + 1).unwrap_or(u32::MAX);
             for (_, at, _) in failed {
                 retries[*at] = Some(Retry {

@@ -9,6 +9,7 @@ use super::folds::folds;
 use super::gaps::{gaps, request_nanos};
 use super::labels::{common_label, folded_name};
 use super::own_time::own_nanos;
+use super::recovery::attempt_numbers;
 use super::spans::Spans;
 use super::tree::{Subject, Tree};
 use crate::dto::OutlineGap;
@@ -70,6 +71,8 @@ pub struct Row {
     pub label: Option<usize>,
     /// The number of attempts, if the span failed and its request recovered. It is 1 if nothing was repeated.
     pub recovered_attempts: Option<u32>,
+    /// The number of this attempt at a call that was retried, and otherwise 0.
+    pub attempt: u32,
     /// OTLP's number, 0 to 5.
     pub kind: u8,
     /// Nanoseconds to add to the start to align clocks.
@@ -169,6 +172,7 @@ impl Outline {
         tree.mark_ancestors(&mut on_path);
         let folds = folds(&tree, &spans, &on_path);
         let (rows, row_of) = Builder {
+            attempt_numbers: attempt_numbers(&tree, &spans.table.spans, &aligned),
             spans: &mut spans,
             attempts: &attempts,
             tree: &tree,
@@ -236,6 +240,7 @@ fn segments(path: &[Piece], rows: &[Row], row_of: &[usize]) -> Vec<Segment> {
 struct Builder<'a> {
     spans: &'a mut Spans,
     attempts: &'a [Option<u32>],
+    attempt_numbers: Vec<u32>,
     tree: &'a Tree,
     aligned: &'a Aligned,
     /// Own time of each node of the tree.
@@ -294,6 +299,7 @@ impl Builder<'_> {
             name: None,
             label: None,
             recovered_attempts: None,
+            attempt: 0,
             kind: 0,
             clock_nanos: self.aligned.shifts[at],
             early_nanos: 0,
@@ -324,6 +330,7 @@ impl Builder<'_> {
             name: Some(span.own.name as usize),
             label: span.own.call.label.map(|label| label as usize),
             recovered_attempts: span.is_error.then(|| self.attempts[at]).flatten(),
+            attempt: self.attempt_numbers[at],
             kind: span.kind as u8,
             early_nanos: parent_start.map_or(0, |start| start.saturating_sub(node.start).max(0)),
             ..row
@@ -372,6 +379,7 @@ impl Builder<'_> {
             name: folded.or(name),
             label: label.map(|label| labels.number(&label) as usize),
             recovered_attempts: None,
+            attempt: 0,
             kind: like.map_or(0, |like| like.kind),
             clock_nanos: aligned_starts.min().unwrap_or(start).saturating_sub(start),
             early_nanos: 0,

@@ -2,40 +2,11 @@
 
 use bytes::Bytes;
 
-use super::trace_reader::TraceReader;
-use crate::analysis::budget::Budget;
 use crate::analysis::outline::Spans;
-use crate::dto::{FailedSpan, FoundTrace};
-use crate::limits::MAX_FAILURES_READ;
-
-/// Reads the spans of the failed traces of a page and adds the first failure of each, as far as the time allows.
-/// Unreadable traces are left without one, because the page is useful anyway.
-pub(crate) async fn add_failures(
-    reader: TraceReader<'_>,
-    traces: &mut [FoundTrace],
-    budget: Budget,
-) {
-    let mut failed: Vec<&mut FoundTrace> = Vec::new();
-    for trace in traces {
-        trace.failed_in = Some(None);
-        if trace.status == "error" && failed.len() < MAX_FAILURES_READ {
-            failed.push(trace);
-        }
-    }
-    let wanted = failed
-        .iter()
-        .filter_map(|trace| Some((trace.trace_id.parse().ok()?, trace.span_count)))
-        .collect();
-    let read = reader.read(wanted, budget, |_, pieces| first_failure(pieces));
-    for (number, failure) in read.await.unwrap_or_default() {
-        if let Some(trace) = failed.get_mut(number) {
-            trace.failed_in = Some(failure);
-        }
-    }
-}
+use crate::dto::FailedSpan;
 
 /// The first failure according to the outline of the trace.
-fn first_failure(pieces: &[Bytes]) -> Option<FailedSpan> {
+pub(super) fn first_failure(pieces: &[Bytes]) -> Option<FailedSpan> {
     spans_of(pieces).first_failure().map(|(span, _)| span)
 }
 

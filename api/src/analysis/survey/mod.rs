@@ -4,10 +4,12 @@
 //! The nodes count the traces and draw a sample of them (`Query::survey`). Only comparisons read spans, of some traces in
 //! that sample.
 
+mod columns;
 pub(super) mod differences;
 mod distribution;
 mod failure;
 mod outcomes;
+mod outliers;
 mod page;
 mod sample;
 mod selection;
@@ -15,9 +17,9 @@ mod shared;
 mod surveyor;
 mod trace_reader;
 
-pub(crate) use self::differences::{ComparedValues, differences};
+pub(crate) use self::columns::add_columns;
+pub(crate) use self::differences::{ComparedValues, Comparison, differences};
 pub(crate) use self::distribution::distribution;
-pub(crate) use self::failure::add_failures;
 pub(crate) use self::outcomes::outcomes;
 pub(crate) use self::page::search_selected;
 pub(super) use self::sample::rounded;

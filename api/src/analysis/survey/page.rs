@@ -6,6 +6,7 @@ use spandrel_model::ports::Query;
 use spandrel_model::search::{Receipt, SearchAnswer, SearchRequest};
 use spandrel_model::survey::Selector;
 
+use super::outliers::Outliers;
 use super::selection::{Selection, narrow};
 use super::surveyor::Surveyor;
 use crate::analysis::budget::{Budget, in_time};
@@ -25,9 +26,17 @@ pub(crate) async fn search_selected(
     min_duration: Option<u64>,
     budget: Budget,
 ) -> Result<SelectedPage, PortError> {
-    let mut surveyed = None;
+    let (mut surveyed, mut outliers) = (None, None);
     let (selector, min_duration) = match selection.selector() {
         Some(selector) => (selector, None),
+        None if *selection == Selection::Outliers => {
+            let (sample, found) = surveyor.outliers(budget.half()).await?;
+            surveyed = Some(sample.receipt);
+            (
+                Selector::at_least(outliers.insert(found).least_nanos()),
+                None,
+            )
+        }
         None => {
             let least = match min_duration {
                 Some(least) => least,
@@ -40,7 +49,7 @@ pub(crate) async fn search_selected(
             (Selector::at_least(least), Some(least))
         }
     };
-    let mut answer = page(surveyor.query, surveyor.request, selector, budget).await?;
+    let mut answer = page(surveyor.query, surveyor.request, selector, outliers, budget).await?;
     if let Some(receipt) = surveyed {
         answer.receipt.add(receipt);
     }
@@ -54,6 +63,7 @@ async fn page(
     query: &dyn Query,
     request: &SearchRequest,
     selector: Selector,
+    mut outliers: Option<Outliers>,
     budget: Budget,
 ) -> Result<SearchAnswer, PortError> {
     let narrowed = narrow(&request.filter, selector)?;
@@ -62,7 +72,7 @@ async fn page(
         filter: narrowed.filter,
         ..request.clone()
     };
-    if !narrowed.is_exact {
+    if !narrowed.is_exact || outliers.is_some() {
         request.limit = limit.clamp(SELECTED_STEP_TRACES, MAX_SEARCH_LIMIT);
     }
     let mut page = SearchAnswer {
@@ -72,12 +82,17 @@ async fn page(
     loop {
         request.timeout_ms = budget.left_ms();
         let search = query.search(request.clone());
-        let answer = in_time(request.timeout_ms, search).await?;
+        let mut answer = in_time(request.timeout_ms, search).await?;
         // The client goes on after a step that has stopped early. A further step here would leave its gap in the receipt.
         let is_stopped = !answer.receipt.is_complete() && answer.traces.len() < request.limit;
         // The rest of the time may have been too short to move the cursor, so the next page repeats this step.
         if is_stopped && answer.next.is_none() && answer.traces.is_empty() && page.next.is_some() {
             return Ok(page);
+        }
+        if let Some(outliers) = &mut outliers {
+            outliers
+                .filter(query, &request, &mut answer, budget)
+                .await?;
         }
         page.receipt.add(answer.receipt);
         page.next = answer.next;

@@ -20,6 +20,8 @@ pub(crate) enum Selection {
     Failed,
     /// The slowest 5 percent.
     Slow,
+    /// The slowest 5 percent of each root operation.
+    Outliers,
     Within(Bounds),
 }
 
@@ -46,11 +48,12 @@ impl Selection {
             "all" => return Ok(Self::All),
             "failed" => return Ok(Self::Failed),
             "slow" => return Ok(Self::Slow),
+            "outliers" => return Ok(Self::Outliers),
             _ => {}
         }
         let [from, to, min, max] = *text.split(',').collect::<Vec<_>>() else {
             return Err(invalid(
-                "`selected` must be failed, slow, all or FROM,TO,MIN_MS,MAX_MS, where parts may be empty",
+                "`selected` must be failed, slow, outliers, all or FROM,TO,MIN_MS,MAX_MS, where parts may be empty",
             ));
         };
         let instant = |text: &str| match text {
@@ -81,7 +84,7 @@ impl Selection {
         match self {
             Self::All => Some(Selector::Within(Bounds::default())),
             Self::Failed => Some(Selector::Failed),
-            Self::Slow => None,
+            Self::Slow | Self::Outliers => None,
             Self::Within(bounds) => Some(Selector::Within(*bounds)),
         }
     }

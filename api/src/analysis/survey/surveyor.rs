@@ -7,6 +7,7 @@ use spandrel_model::ports::Query;
 use spandrel_model::search::{Receipt, SearchRequest};
 use spandrel_model::survey::{Selector, SurveyAnswer, SurveyRequest};
 
+use super::outliers::Outliers;
 use super::sample::Sample;
 use super::selection::{Selection, narrow};
 use super::shared::SharedSamples;
@@ -29,6 +30,21 @@ impl Surveyor<'_> {
         selection: &Selection,
         budget: Budget,
     ) -> Result<Arc<Sample>, PortError> {
+        if *selection != Selection::Outliers {
+            return self.drawn(selection, budget).await;
+        }
+        Ok(Arc::new(self.outliers(budget).await?.0))
+    }
+
+    /// A sample in which the slow traces of each operation are selected, and their thresholds.
+    pub(super) async fn outliers(&self, budget: Budget) -> Result<(Sample, Outliers), PortError> {
+        let mut sample = Arc::unwrap_or_clone(self.drawn(&Selection::Failed, budget.half()).await?);
+        let outliers = Outliers::select(self, &mut sample, budget).await?;
+        Ok((sample, outliers))
+    }
+
+    /// A sample for a selection that the nodes can make.
+    async fn drawn(&self, selection: &Selection, budget: Budget) -> Result<Arc<Sample>, PortError> {
         if let Some(known) = self.known().filter(|_| *selection == Selection::Failed) {
             return Ok(known);
         }

@@ -100,10 +100,9 @@ fn conditions(text: &str, pieces: &[Piece<'_>]) -> Result<Vec<Condition>, InputE
     let searches = alternatives.into_iter().map(|list| {
         let has_query = true;
         Conditions {
-            text_is_query: false,
-            forbids_sample: false,
             list,
             has_query,
+            ..Conditions::default()
         }
         .into_search()
     });

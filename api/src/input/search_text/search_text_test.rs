@@ -5,10 +5,9 @@ const ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 fn query(text: &str) -> Statement {
     let (list, has_query) = (read_text(text).unwrap(), true);
     Conditions {
-        text_is_query: false,
-        forbids_sample: false,
         list,
         has_query,
+        ..Conditions::default()
     }
     .into_statement()
     .unwrap()

@@ -1,5 +1,6 @@
 //! Each test plants a change, and expects its origin and nothing else.
 
+mod calls;
 mod canary;
 mod mix;
 mod queues;

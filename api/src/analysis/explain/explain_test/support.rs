@@ -280,6 +280,7 @@ pub(super) fn explained_with(
     let asked = ExplainRequest {
         periods: [at(0)..at(1), at(1)..at(2)],
         now: now(),
+        with_calls: true,
         operation: operation.map(Into::into),
         ..ExplainRequest::default()
     };
@@ -331,6 +332,15 @@ pub(super) fn explained_with(
         assert!(
             finds(cause.query.as_ref().unwrap(), &spans[&example.trace_id]),
             "{cause:?}"
+        );
+    }
+    for group in &answer.calls {
+        assert!(
+            finds(
+                group.query.as_ref().unwrap(),
+                &spans[&group.example.trace_id]
+            ),
+            "{group:?}"
         );
     }
     if let Some(top) = answer.tree.first().and_then(|row| row.after) {

@@ -15,7 +15,7 @@ use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES, MAX_SURV
 pub(super) const ADDRESS_SEPARATORS: [char; 4] = ['/', '?', '&', '#'];
 
 /// Attributes with arbitrary numbers. A process may have the same number in most failed traces, which explains nothing.
-pub(crate) const ARBITRARY_KEYS: [&str; 9] = [
+const ARBITRARY_KEYS: [&str; 9] = [
     "client.port",
     "net.sock.peer.port",
     "network.local.port",
@@ -26,6 +26,9 @@ pub(crate) const ARBITRARY_KEYS: [&str; 9] = [
     "thread.id",
     "thread.name",
 ];
+
+/// Linux gives the ports from this one on to outgoing connections.
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 /// An attribute of a service's spans or of their resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +69,19 @@ pub(super) fn distinct_attributes<'a>(
         });
     }
     distinct.attributes
+}
+
+/// Whether a value is chance. Older conventions have one key for the port of a called server and for that of a client.
+pub(crate) fn is_arbitrary(key: &str, value: &str) -> bool {
+    let may_be_of_client = key.ends_with("port")
+        && ["peer", "client", "remote"]
+            .iter()
+            .any(|word| key.contains(word));
+    ARBITRARY_KEYS.contains(&key)
+        || may_be_of_client
+            && value
+                .parse()
+                .is_ok_and(|port: u16| port >= FIRST_EPHEMERAL_PORT)
 }
 
 /// Whether an attribute says that something failed, rather than why.
@@ -116,7 +132,7 @@ impl<'a> Distinct<'a, '_> {
     }
 
     fn add(&mut self, key: &'a str, value: RawValue<'a>, is_of_resource: bool) {
-        if ARBITRARY_KEYS.contains(&key) || key.len() > MAX_SURVEYED_TEXT_BYTES {
+        if key.len() > MAX_SURVEYED_TEXT_BYTES {
             return;
         }
         let address = match value {
@@ -127,6 +143,7 @@ impl<'a> Distinct<'a, '_> {
         let parts = address_parts(address).map(|part| (Cow::Borrowed(part), true));
         for (value, is_part) in whole.into_iter().chain(parts) {
             if value.len() > MAX_SURVEYED_VALUE_BYTES
+                || is_arbitrary(key, &value)
                 || self.seen.len() >= MAX_SURVEYED_TRACE_VALUES
             {
                 continue;
@@ -187,7 +204,12 @@ mod tests {
     #[test]
     fn attributes_are_returned_once_per_service() {
         let long = "x".repeat(MAX_SURVEYED_VALUE_BYTES + 1);
-        let spans = || vec![span(&[("a", "1"), ("b", &long)]), span(&[("a", "1")])];
+        let spans = || {
+            vec![
+                span(&[("a", "1"), ("b", &long)]),
+                span(&[("a", "1"), ("net.peer.port", "51234")]),
+            ]
+        };
         let pieces = [
             process(&[("host", "h"), ("service.name", "shop")], spans()),
             process(&[("service.name", "shop")], spans()),

@@ -1,45 +1,77 @@
-//! Finds traces to compare with for a query that finds only failures, such as that of a group of them.
+//! Finds traces to compare with for a query whose traces are all selected, such as that of a group of failures.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
+use spandrel_model::evaluate::{MessageRows, TraceQuery};
+use spandrel_model::otlp::visit_spans;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::{Field, Join, Spansets};
 
-use super::super::sample::Sample;
+use super::super::sample::{Sample, Sampled};
 use super::super::selection::Selection;
 use super::super::surveyor::Surveyor;
+use super::Comparison;
 use super::attributes::is_symptom;
 use crate::analysis::budget::Budget;
 
-/// The failed traces with the healthy ones of their operation, and the query for those. `None` if the sample has healthy
-/// traces already, or if its query does not ask for failures.
-pub(super) async fn with_healthy(
+/// The selected traces with others of a wider query, and that query. For failures these are the healthy traces of the same
+/// query, and otherwise those of the baseline. `None` if the sample has others already, or there is no wider query.
+pub(super) async fn with_others(
     surveyor: &Surveyor<'_>,
-    failed: &Sample,
+    selected: &Sample,
+    comparison: &Comparison,
     budget: Budget,
 ) -> Result<Option<(Sample, String)>, PortError> {
-    let mut request = surveyor.request.clone();
-    let has_only_failures =
-        !failed.traces.is_empty() && failed.traces.iter().all(|one| one.is_selected);
-    let Some(query) =
-        without(&request.filter.query, is_about_failure).filter(|_| has_only_failures)
-    else {
+    if selected.traces.is_empty() || selected.traces.iter().any(|one| !one.is_selected) {
         return Ok(None);
-    };
-    request.filter.query = query;
-    let wider = Surveyor {
-        request: &request,
-        ..*surveyor
-    };
-    let (wider, mut both) = (
-        wider.selected(&Selection::Failed, budget).await?,
-        failed.clone(),
-    );
-    both.traces
-        .extend(wider.traces.iter().filter(|one| !one.is_selected).cloned());
-    both.is_approximate |= wider.is_approximate;
-    both.receipt.add(wider.receipt.clone());
-    Ok(Some((both, request.filter.query.to_string())))
+    }
+    let are_failed = comparison.selection == Selection::Failed;
+    let healthy = without(&surveyor.request.filter.query, is_about_failure).filter(|_| are_failed);
+    let known = BTreeSet::from_iter(selected.traces.iter().map(|one| one.found.trace_id));
+    let mut found = None;
+    for query in healthy.into_iter().chain(comparison.baseline.clone()) {
+        let mut request = surveyor.request.clone();
+        request.filter.query = query;
+        let wider = Surveyor {
+            request: &request,
+            ..*surveyor
+        };
+        let (wider, mut both) = (
+            wider.selected(&Selection::Failed, budget).await?,
+            selected.clone(),
+        );
+        let others = wider
+            .traces
+            .iter()
+            .filter(|one| !(are_failed && one.is_selected || known.contains(&one.found.trace_id)));
+        both.traces.extend(others.map(|one| Sampled {
+            is_selected: false,
+            ..one.clone()
+        }));
+        both.is_approximate |= wider.is_approximate;
+        both.receipt.add(wider.receipt.clone());
+        let has_others = both.traces.len() > selected.traces.len();
+        found = Some((both, request.filter.query.to_string()));
+        if has_others {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Whether a query finds a trace. Of a large selection, a sample does not know every trace.
+pub(super) fn finds(query: &Spansets, pieces: &[Bytes]) -> bool {
+    let mut rows = MessageRows::default();
+    for piece in pieces {
+        // Stored spans are valid. If not, the spans before the fault are used.
+        let _ = visit_spans(piece, &mut |context, span| rows.push(context, span));
+    }
+    TraceQuery::new(query)
+        .evaluate(&mut rows)
+        .is_ok_and(|sets| !sets.is_empty())
 }
 
 /// The query without some of its conditions; `None` if it has none of them. The parser bounds the depth.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
+use spandrel_model::query::Spansets;
 
 use self::attributes::distinct_attributes;
 #[cfg(test)]
@@ -44,6 +45,7 @@ use crate::dto::{ComparedTraces, DifferencesResponse, Receipt};
 struct Reading {
     /// The place of the trace in the plan.
     number: usize,
+    has_root: bool,
     failure: Option<Failure>,
     repeats: Vec<Repeat>,
 }
@@ -57,16 +59,27 @@ pub(crate) enum ComparedValues {
     WithParts,
 }
 
+/// The question.
+pub(crate) struct Comparison {
+    pub(crate) selection: Selection,
+    pub(crate) compared: ComparedValues,
+    /// The traces to compare with if all of the search are selected.
+    pub(crate) baseline: Option<Spansets>,
+    /// The query that findings narrow: that of the search without its scope.
+    pub(crate) shown: Spansets,
+}
+
 /// Reads the spans of some selected and some other traces, each once, and compares them.
 pub(crate) async fn differences(
     surveyor: &Surveyor<'_>,
     reader: TraceReader<'_>,
-    (selection, compared): (&Selection, ComparedValues),
+    comparison: Comparison,
     budget: Budget,
 ) -> Result<DifferencesResponse, PortError> {
+    let (selection, compared) = (&comparison.selection, comparison.compared);
     let (mut sample, mut others_query) = (surveyor.selected(selection, budget.half()).await?, None);
-    if *selection == Selection::Failed
-        && let Some((both, query)) = healthy::with_healthy(surveyor, &sample, budget.half()).await?
+    if let Some((both, query)) =
+        healthy::with_others(surveyor, &sample, &comparison, budget.half()).await?
     {
         (sample, others_query) = (Arc::new(both), Some(query));
     }
@@ -76,8 +89,13 @@ pub(crate) async fn differences(
     let values = Arc::new(Mutex::new(TracesByValue::default()));
     let read = {
         let (plan, values, hasher) = (Arc::clone(&plan), Arc::clone(&values), RandomState::new());
+        let is_wider = others_query.is_some() && *selection != Selection::Failed;
+        let own = surveyor.request.filter.query.clone();
         move |number: usize, pieces: &[Bytes]| {
             let planned = plan.traces.get(number).filter(|_| !pieces.is_empty())?;
+            if is_wider && planned.side == Some(Side::Others) && healthy::finds(&own, pieces) {
+                return None;
+            }
             if planned.side.is_some() {
                 let mut attributes = distinct_attributes(pieces, &hasher);
                 attributes.retain(|one| !one.is_part || compared == ComparedValues::WithParts);
@@ -85,6 +103,7 @@ pub(crate) async fn differences(
             }
             Some(Reading {
                 number,
+                has_root: roots::has_root(pieces),
                 failure: planned
                     .is_selected_failure()
                     .then(|| Failure::of(pieces))
@@ -99,7 +118,7 @@ pub(crate) async fn differences(
         .map(|one| (one.found.trace_id, one.found.span_count));
     let readings = reader.read(wanted.collect(), budget, read).await?;
     let readings: Vec<Reading> = readings.into_iter().filter_map(|(_, one)| one).collect();
-    let narrowing = Narrowing(surveyor.request.filter.query.clone());
+    let narrowing = Narrowing(comparison.shown);
     offloaded(move || {
         Ok(DifferencesResponse {
             others_query,
@@ -138,7 +157,12 @@ fn response(
         is_estimate: plan.is_approximate || !(is_whole && receipt.complete),
         read: readings.len() as u64,
         compared: rounded(compared[Side::Selected as usize].iter().sum()),
-        operations: plan.roots.most_selected(narrowing),
+        operations: plan.roots.most_selected(narrowing, |root| {
+            let own = readings
+                .iter()
+                .filter(|one| plan.traces[one.number].root == root);
+            own.map(|one| one.has_root).max() == Some(false)
+        }),
         attributes: ranked(values, &compared, narrowing),
         failures: failure_groups(plan, readings, &weights, narrowing),
         failures_are_exact: has_all_failures,

@@ -36,7 +36,7 @@ pub(super) struct Plan {
 pub(super) struct Planned {
     pub(super) found: SampledTrace,
     pub(super) root: usize,
-    /// `None` for a trace that is read only for its loops. It is chosen by its size, so it stands for no others.
+    /// `None` for a trace that is read only for its loops or its root. It stands for no others.
     pub(super) side: Option<Side>,
     stratum: Option<usize>,
     weight: f64,
@@ -85,6 +85,7 @@ impl Plan {
         plan.exact_failures = (is_whole && !sample.is_approximate).then(|| failed.count());
         plan.add_selected(selected);
         plan.add_others(others);
+        plan.add_unread_roots(selected);
         plan.add_large(sides.concat());
         plan.traces.sort_by_key(|one| one.turn);
         plan
@@ -177,6 +178,21 @@ impl Plan {
                         ..Planned::new(one, turn)
                     }),
             );
+        }
+    }
+
+    /// Adds a trace of each listed operation that has none, which shows whether that is a root at all.
+    fn add_unread_roots(&mut self, selected: &[Candidate<'_>]) {
+        for root in self.roots.listed() {
+            if self.traces.len() < MAX_DIFFERENCE_READS
+                && self.traces.iter().all(|one| one.root != root)
+            {
+                let oldest = selected
+                    .iter()
+                    .filter(|one| one.root == root)
+                    .min_by_key(|one| one.found.start);
+                self.traces.extend(oldest.map(|one| Planned::new(*one, 0)));
+            }
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::traceql::quoted;
 
 use super::super::sample::{Sampled, rounded};
@@ -61,24 +63,46 @@ impl Roots {
         self.all.iter().map(|root| root.traces[side as usize]).sum()
     }
 
-    /// The operations with the most selected traces.
-    pub(super) fn most_selected(&self, narrowing: &Narrowing) -> Vec<SelectedOperation> {
-        let selected = |root: &Root| root.traces[Side::Selected as usize];
-        let mut roots: Vec<&Root> = self
-            .all
-            .iter()
-            .filter(|root| selected(root) > 0.0)
-            .collect();
+    /// The numbers of the operations with the most selected traces.
+    pub(super) fn listed(&self) -> Vec<usize> {
+        let selected = |root: &usize| self.traces(*root, Side::Selected);
+        let mut roots = Vec::from_iter((0..self.all.len()).filter(|root| selected(root) > 0.0));
         roots.sort_by(|one, other| selected(other).total_cmp(&selected(one)));
-        let row = |root: &Root| SelectedOperation {
+        roots.truncate(MAX_DIFFERENCES);
+        roots
+    }
+
+    /// Their rows.
+    pub(super) fn most_selected(
+        &self,
+        narrowing: &Narrowing,
+        is_guessed: impl Fn(usize) -> bool,
+    ) -> Vec<SelectedOperation> {
+        let row = |number: usize, root: &Root| SelectedOperation {
+            root_is_guessed: is_guessed(number),
             service: root.service.clone(),
             operation: root.name.as_str().to_owned(),
-            selected: rounded(selected(root)),
+            selected: rounded(root.traces[Side::Selected as usize]),
             others: rounded(root.traces[Side::Others as usize]),
             query: root
                 .conditions()
                 .and_then(|own| narrowing.to(&format!("{{ {own} }}"))),
         };
-        roots.into_iter().take(MAX_DIFFERENCES).map(row).collect()
+        self.listed()
+            .into_iter()
+            .map(|number| row(number, &self.all[number]))
+            .collect()
     }
+}
+
+/// Whether a span without a parent has arrived.
+pub(super) fn has_root(pieces: &[Bytes]) -> bool {
+    let mut has_root = false;
+    for piece in pieces {
+        // Stored spans are valid. If not, the spans before the fault are used.
+        let _ = visit_spans(piece, &mut |_, span| {
+            has_root |= RawSpan::read(span).parent_id.iter().all(|byte| *byte == 0)
+        });
+    }
+    has_root
 }

@@ -50,7 +50,7 @@ impl Template {
         if text.matches('\'').count() % 2 == 1 {
             joined.push(GAP);
         }
-        Self::of(&joined)
+        Self::of(&without_lists(&joined))
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -78,6 +78,34 @@ impl Template {
             self.0.push(GAP);
         }
     }
+}
+
+/// A list of values or parameters becomes one gap, and so do several such rows. Their lengths vary from call to call.
+fn without_lists(statement: &str) -> String {
+    let is_value = |item: &str| {
+        item.trim_start()
+            .starts_with(|it: char| it.is_ascii_digit() || "'?$%:@".contains(it))
+    };
+    let mut parts = statement.split('(');
+    let mut folded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once(')').filter(|(list, _)| {
+            list.split(',')
+                .all(|it| is_value(it) && !it.trim().contains(' '))
+        }) {
+            Some((_, rest)) => {
+                let before = folded
+                    .trim_end()
+                    .strip_suffix("(…),")
+                    .unwrap_or(&folded)
+                    .len();
+                folded.truncate(before);
+                folded.extend(["(…)", rest]);
+            }
+            None => folded.extend(["(", part]),
+        }
+    }
+    folded
 }
 
 fn beginning(text: &str) -> &str {
@@ -182,13 +210,18 @@ mod tests {
             statement.condition("f"),
             r#"f =~ "a = '.*' AND b IN \\(.*\\)""#
         );
+        for list in ["(?)", "($1, $2, $3)", "('a', %s), ('b', %s)"] {
+            let statement =
+                Template::of_statement(&format!("t (a, b) VALUES {list} RETURNING count(*)"));
+            assert_eq!(statement.as_str(), "t (a, b) VALUES (…) RETURNING count(*)");
+        }
         let long = |id| Template::of(&format!("order {id} {}", "is bad ".repeat(500)));
         assert_eq!(long(1), long(12_345));
     }
 
     proptest! {
         #[test]
-        fn a_template_matches_its_text(text in "[a-c0-2é…'@., -]{0,40}") {
+        fn a_template_matches_its_text(text in "[a-c0-2é…'@.,()? -]{0,40}") {
             for template in [Template::of(&text), Template::of_statement(&text)] {
                 let parts: Vec<&str> = template.0.split(GAP).collect();
                 prop_assert!(text.starts_with(parts[0]) && text.ends_with(parts[parts.len() - 1]));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::ExplainRequest;
-use super::causes::short;
-use super::changes::Change;
-use super::measure::{Measured, ms};
-use super::places::{PlaceId, Places};
-use super::record::{Measure, Record};
+use super::super::ExplainRequest;
+use super::super::causes::short;
+use super::super::changes::Change;
+use super::super::measure::{Measured, ms};
+use super::super::places::{PlaceId, Places};
+use super::super::record::{Measure, Record};
 use crate::analysis::outline::Merged;
 use crate::analysis::spans::Name;
 use crate::analysis::survey::differences::template::Template;
@@ -28,7 +28,7 @@ type Label = (PlaceId, Option<Name>);
 
 /// The trees of all root operations, or of the places of the requested one.
 #[derive(Default)]
-pub(super) struct CallTree {
+pub(in super::super) struct CallTree {
     operation: Option<Template>,
     service: Option<String>,
     merged: Merged<Label>,
@@ -37,7 +37,7 @@ pub(super) struct CallTree {
 }
 
 impl CallTree {
-    pub(super) fn new(request: &ExplainRequest) -> Self {
+    pub(in super::super) fn new(request: &ExplainRequest) -> Self {
         Self {
             operation: request.operation.as_deref().map(Template::of),
             service: request.service.clone(),
@@ -45,11 +45,17 @@ impl CallTree {
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(in super::super) fn bytes(&self) -> usize {
         size_of_val(&self.parts[..]) + self.merged.labels.len() * NODE_BYTES
     }
 
-    pub(super) fn add(&mut self, number: usize, trace: &Measured<'_>, places: &Places) {
+    /// Returns for each span whether it is in a tree.
+    pub(in super::super) fn add(
+        &mut self,
+        number: usize,
+        trace: &Measured<'_>,
+        places: &Places,
+    ) -> Vec<bool> {
         let steps = &trace.waits.steps;
         let (mut nodes, mut tops) = (vec![None; steps.len()], Vec::new());
         for (at, step) in steps.iter().enumerate() {
@@ -103,10 +109,11 @@ impl CallTree {
         }
         self.parts
             .extend(sums.into_iter().map(|(node, sums)| (number, node, sums)));
+        nodes.iter().map(Option::is_some).collect()
     }
 
     /// The rows of the requested operation, or else of this root, and whether some were left out.
-    pub(super) fn rows(
+    pub(in super::super) fn rows(
         &self,
         record: &Record,
         root: Option<PlaceId>,
@@ -167,6 +174,7 @@ impl CallTree {
                 peer: caller
                     .map(|_| places.service(place).to_owned())
                     .or_else(|| places.peer(place)),
+                statement: places.statement(place),
                 is_gap: caller.is_some(),
                 is_cause: is_cause(node),
                 before,

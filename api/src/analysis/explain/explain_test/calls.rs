@@ -1,0 +1,92 @@
+//! Statements, retries and exceptions in the sentences of causes, and the table of calls.
+
+use super::support::*;
+
+/// All statements of a database have one span name, so a slow one was hidden among the others.
+#[test]
+fn one_statement_of_many_is_named() {
+    let answer = explained(|number, is_later| {
+        let query = |table, ms| {
+            select(ms).tag(
+                "db.statement",
+                format!("SELECT *\nFROM {table} WHERE id = {number}"),
+            )
+        };
+        shop([
+            query("carts", 200),
+            query("users", 200),
+            query("coupons", pick(is_later, 90, 10)),
+        ])
+    });
+    check(&answer, &["orders slower"]);
+    let summary = &answer.causes[0].summary;
+    assert!(
+        summary.starts_with("orders: SELECT * FROM coupons WHERE id = … "),
+        "{summary}"
+    );
+}
+
+#[test]
+fn a_failure_names_its_exception_and_its_retries() {
+    let attempt = |path: &str, has_failed| {
+        // ASGI has a span for sending the status, which was blamed in place of the server.
+        let send = inner("http send", 1, []).tag("http.status_code", pick(has_failed, 503, 200));
+        let server = serve("prices", "GET /quote", 10, [send.failing(has_failed)])
+            .tag("error.type", pick(has_failed, "Overloaded", ""));
+        call(1, server).tag("url.path", path)
+    };
+    for (next, end) in [
+        ("/a", "was 0 %, so orders has to retry: Overloaded"),
+        ("/b", ": Overloaded"),
+    ] {
+        let answer = explained(|_, is_later| match is_later {
+            true => shop([attempt("/a", true), attempt(next, false)]),
+            false => shop([attempt("/a", false)]),
+        });
+        let summaries = Vec::from_iter(answer.causes.iter().map(|one| &one.summary));
+        assert!(summaries[0].ends_with(end), "{summaries:?}");
+        assert_eq!(
+            Vec::from_iter(summaries.iter().map(|it| it.contains("retry"))),
+            [next == "/a"; 2]
+        );
+    }
+}
+
+#[test]
+fn each_call_counts_once_with_its_weight() {
+    let outside = |url: String, ms| {
+        call(ms, prices(1))
+            .with(|it| it.below.clear())
+            .tag("url.full", url)
+    };
+    let answer = explained_with(40, Some("POST /orders"), |number, _| {
+        let chat = inner("chat", 5, [outside("http://prices/chat".into(), 500)]);
+        let chat = chat
+            .tag("gen_ai.request.model", "m-1")
+            .tag("gen_ai.usage.input_tokens", 7);
+        let query = || select(10).tag("db.query.text", format!("SELECT a WHERE b = '{number}'"));
+        let steps = [
+            inner("agent", 1, [chat]).tag("gen_ai.request.model", "m-1"),
+            outside(format!("http://prices/rates/{number}?a=b"), 100),
+            query().with(|it| it.below.push(query())),
+            query(),
+            call(1, prices(5)),
+        ];
+        (shop(steps), 10.0)
+    });
+    let rows = answer
+        .calls
+        .iter()
+        .map(|it| (&*it.kind, &*it.text, it.after.calls, it.after.input_tokens));
+    let expected = [
+        ("model", "m-1", 400.0, 2_800.0),
+        ("outside", "/rates/…", 400.0, 0.0),
+        ("statement", "SELECT a WHERE b = '…'", 800.0, 0.0),
+    ];
+    assert_eq!(Vec::from_iter(rows), expected);
+    let callers = answer
+        .callers
+        .iter()
+        .map(|it| (&*it.service, &*it.operation, it.after.calls));
+    assert_eq!(Vec::from_iter(callers), [("web", "POST /checkout", 400.0)]);
+}

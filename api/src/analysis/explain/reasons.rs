@@ -1,0 +1,119 @@
+//! Notes how the spans of a place have failed and who has retried them, for the sentence of a cause.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::meaning::{Failure, Meaning};
+
+use super::changes::Change;
+use super::measure::Measured;
+use super::places::{PlaceId, Places};
+use super::record::{Measure, Observation, Record};
+use crate::analysis::spans::{Name, beginning};
+use crate::analysis::survey::differences::template::{Template, common};
+use crate::limits::MAX_SURVEYED_TEXT_BYTES;
+
+/// The failure of a place in one trace.
+pub(super) struct Reason {
+    /// The first line of its exception or code; may be empty.
+    pub(super) text: String,
+    /// The service that has made the failed call again.
+    retrier: Option<Name>,
+    /// It has ended the request.
+    is_fatal: bool,
+}
+
+impl Measured<'_> {
+    pub(super) fn reasons(&self, places: &Places) -> BTreeMap<PlaceId, Reason> {
+        let mut reasons = BTreeMap::new();
+        for (at, (step, own)) in self.waits.steps.iter().zip(&self.contexts).enumerate() {
+            // The call that has led to the span's request.
+            let call = self.waits.steps[own.entry]
+                .parent
+                .filter(|it| self.waits.steps[*it].span.is_error);
+            if !(step.span.is_error || own.entry == at && call.is_some()) {
+                continue;
+            }
+            let reason = reasons.entry(own.place).or_insert_with(|| {
+                let fatal = self
+                    .fatal
+                    .filter(|it| own.entry == at && self.contexts[*it].entry == at);
+                let texts = fatal.into_iter().chain([at]).chain(call);
+                let text = texts
+                    .map(|it| description(self.contexts[it].message))
+                    .find(|it| !it.is_empty());
+                Reason {
+                    text: text.unwrap_or_default(),
+                    retrier: None,
+                    is_fatal: false,
+                }
+            });
+            reason.is_fatal |= step.is_fatal;
+            let repeated = [at]
+                .into_iter()
+                .chain(call)
+                .find(|it| self.waits.steps[*it].is_attempt);
+            reason.retrier = reason
+                .retrier
+                .or(repeated.map(|it| places[self.contexts[it].place].service));
+        }
+        reasons
+    }
+}
+
+fn description(message: &[u8]) -> String {
+    // The sentence names the host already.
+    let text = Failure::of(message, &Meaning::default()).description();
+    beginning(
+        text.lines().next().unwrap_or_default(),
+        MAX_SURVEYED_TEXT_BYTES,
+    )
+    .to_owned()
+}
+
+impl Record {
+    /// The end of the sentence of a change. It says what holds for most of the period's spans that show it.
+    pub(super) fn reason(&self, change: &Change, after: &[Observation]) -> Option<String> {
+        let (place, least) = match change.key {
+            (place, Measure::Failed | Measure::Outcome) => (place, 0.0),
+            (_, Measure::Calls(child)) if change.has_risen() => (child, change.means[0].ceil()),
+            _ => return None,
+        };
+        let shown = Vec::from_iter(after.iter().filter(|one| one.value() > least));
+        let is_passed_on = change.key.1 == Measure::Outcome;
+        let reasons = shown.iter().filter_map(|one| {
+            let mut all = self.traces[one.trace].reasons.iter();
+            all.find(|(own, reason)| {
+                if is_passed_on {
+                    reason.is_fatal
+                } else {
+                    **own == place
+                }
+            })
+        });
+        let is_most = |count: usize| 2 * count > shown.len();
+        let retriers = Vec::from_iter(reasons.clone().filter_map(|(_, one)| one.retrier));
+        let retrier = retriers.first().filter(|_| is_most(retriers.len()));
+        if matches!(change.key.1, Measure::Calls(_)) {
+            return retrier.map(|_| ", to retry failures".to_owned());
+        }
+        let mut alike = BTreeMap::<_, Vec<_>>::new();
+        for (own, one) in reasons.filter(|(_, one)| !one.text.is_empty()) {
+            alike
+                .entry((self.places.service(*own), Template::of(&one.text)))
+                .or_default()
+                .push(&one.text);
+        }
+        let usual = alike.into_iter().find(|(_, texts)| is_most(texts.len()));
+        let clauses = [
+            usual
+                .as_ref()
+                .filter(|_| is_passed_on)
+                .map(|((origin, _), _)| format!(", from {origin}")),
+            retrier.map(|it| format!(", so {} has to retry", self.places.services.text(*it))),
+            usual.map(|((_, template), texts)| {
+                format!(": {}", common(texts.into_iter(), &template))
+            }),
+        ];
+        Some(clauses.into_iter().flatten().collect())
+    }
+}
