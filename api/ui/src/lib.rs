@@ -39,11 +39,8 @@ pub fn hash() -> &'static str {
 /// A script, style sheet or image by its path below `web/`.
 #[must_use]
 pub fn asset(path: &str) -> Option<Asset> {
-    let file = FILES.iter().find(|file| file.path == path)?;
-    if file.content_type.starts_with("text/html") {
-        return None;
-    }
-    Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
+    let is_named = |file: &&File| file.path == path && !file.content_type.starts_with("text/html");
+    disk::asset(path).or_else(|| FILES.iter().find(is_named).map(embedded))
 }
 
 /// The name of each page, and the path at which it is served. The page `unknown` has no path.
@@ -78,7 +75,7 @@ fn embedded(file: &File) -> Asset {
 mod disk {
     use super::Asset;
 
-    pub(super) fn asset(_: &str, _: &'static str) -> Option<Asset> {
+    pub(super) fn asset(_: &str) -> Option<Asset> {
         None
     }
 
@@ -91,7 +88,7 @@ mod disk {
 #[cfg(debug_assertions)]
 mod disk {
     use std::borrow::Cow;
-    use std::path::Path;
+    use std::path::{Component, Path};
 
     use super::Asset;
 
@@ -102,11 +99,12 @@ mod disk {
         std::fs::read(web.join(path)).ok()
     }
 
-    /// `path` comes from the table, so it cannot leave the directory.
-    pub(super) fn asset(path: &str, kind: &'static str) -> Option<Asset> {
-        debug_assert_eq!(content_type(path), Some(kind));
+    /// It also finds the files that are newer than the build, but none outside of the directory.
+    pub(super) fn asset(path: &str) -> Option<Asset> {
+        let mut parts = Path::new(path).components();
+        let is_inside = parts.all(|part| matches!(part, Component::Normal(_)));
         Some(Asset {
-            content_type: kind,
+            content_type: content_type(path).filter(|_| is_inside)?,
             plain: Cow::Owned(served(path, read(path)?)),
             gzipped: None,
         })
@@ -158,7 +156,7 @@ mod tests {
             }
             count += 1;
         }
-        assert_eq!(count, 14);
+        assert_eq!(count, 16);
     }
 
     #[test]
@@ -168,6 +166,8 @@ mod tests {
             "frame.html",
             "search.html",
             "../Cargo.toml",
+            "../tests/measure.js",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/measure.js"),
             "lib/none.js",
         ] {
             assert_eq!(asset(path), None, "{path}");

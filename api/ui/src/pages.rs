@@ -2,18 +2,20 @@
 
 /// Pages: their file, title and path. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
 const PAGES: &[(&str, &str, &str)] = &[
-    ("search", "Search", "/"),
+    ("search", "Traces", "/"),
     ("trace", "Trace", "/trace/{trace_id}"),
     ("flow", "Flow", "/flow/{trace_id}"),
     ("compare", "Compare", "/compare"),
     ("services", "Services", "/services"),
     ("service", "Service", "/services/{name}"),
+    ("operation", "Operation", "/operation"),
+    ("calls", "Statements and outside calls", "/calls"),
     ("map", "Map", "/map"),
     ("explain", "What changed", "/explain"),
-    ("doctor", "Doctor", "/doctor"),
+    ("doctor", "Instrumentation check", "/doctor"),
     ("cluster", "Cluster", "/cluster"),
-    ("sampling", "Sampling", "/policies"),
-    ("limits", "Limits", "/limits"),
+    ("sampling", "Sampling and cost", "/policies"),
+    ("limits", "Limits and losses", "/limits"),
     ("login", "Log in", "/login"),
     ("unknown", "No such page", ""),
 ];

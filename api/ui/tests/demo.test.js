@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { follow, shell, stepsOf } from "./support/manual.js";
 import { freePorts } from "./support/program.js";
+import { editor, openTrace, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { waitFor } from "./support/wait.js";
 
@@ -42,8 +43,7 @@ test("an incident: the search page names the cause, one click opens the span tha
     await page.goto("/");
     await page.getByRole("table").getByRole("button", { name: CAUSE }).waitFor();
 
-    const traces = page.getByRole("region", { name: "Traces" }).getByRole("link");
-    await traces.filter({ hasText: "in payment-service POST /v1/charges" }).first().click();
+    await openTrace(traces(page).filter({ hasText: "in payment-service POST /v1/charges" }));
     await page.waitForURL(/\/trace\/[0-9a-f]{32}/);
     const selected = page.getByRole("treegrid", { name: "Spans" }).getByRole("row", {
       selected: true,
@@ -68,9 +68,8 @@ test("after a deploy: three clicks show the faulty version, and a fourth its fai
     }
 
     await pair.getByRole("link", { name: "failed traces of payment-service 2.4.1" }).click();
-    const traces = page.getByRole("region", { name: "Traces" }).getByRole("link");
-    await traces.filter({ hasText: "in payment-service POST /v1/charges" }).first().waitFor();
-    assert.match(await page.getByLabel("Query in TraceQL").inputValue(), /version = "2\.4\.1"/);
+    await traces(page).filter({ hasText: "in payment-service POST /v1/charges" }).first().waitFor();
+    assert.match(await editor(page).inputValue(), /version = "2\.4\.1"/);
   }));
 
 const skip = !process.env.CI && !existsSync(VENV) && "run .ci/install-python first";

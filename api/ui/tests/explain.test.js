@@ -70,7 +70,7 @@ test("a service, an edge and a range of the heat map lead to the cause", () =>
     await page.getByRole("link", { name: "Compare with before" }).click();
     await page.getByText(/B is 42.0 ms slower/).waitFor();
     await page.goBack();
-    await page.getByRole("link", { name: "Traces", exact: true }).click();
+    await page.getByRole("link", { name: "All such traces" }).click();
     await traces(page)
       .nth(TRACES - 1)
       .waitFor();

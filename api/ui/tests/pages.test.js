@@ -9,6 +9,7 @@ import { gzipSync } from "node:zlib";
 import { violations } from "./support/accessibility.js";
 import { DESKTOP, PHONE } from "./support/browser.js";
 import { deploy } from "./support/counts.js";
+import { newTraceId } from "./support/otlp.js";
 import { withQuery } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, clockAhead, lateJob, linkedFlow, unlinkedConsumer } from "./support/traces.js";
@@ -39,6 +40,11 @@ const NOT_LOADED = /(\btypes\.js|\.html|^icon\.svg)$/;
 
 const [a, b] = [checkout(), checkout({ slowerMs: 500 })];
 const [job, flow] = [lateJob(), linkedFlow()];
+const chat = {
+  traceId: newTraceId(),
+  name: "chat",
+  attributes: { "gen_ai.prompt.0.content": "Hello" },
+};
 job.spans[0].links = [{ traceId: flow.mail.traceId, spanId: flow.mail.spans[1].spanId }];
 /** The path of each page, and an element that it shows when it is complete. */
 const PAGES = {
@@ -53,6 +59,7 @@ const PAGES = {
   ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
   queue: [`/trace/${job.traceId}`, (page) => page.getByRole("list", { name: "Continues" })],
+  model: [`/trace/${chat.traceId}`, (page) => page.getByRole("list", { name: "Conversation" })],
   flow: [`/flow/${flow.audit.traceId}`, (page) => page.getByRole("table", { name: "Handovers" })],
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
   services: ["/services", (page) => page.getByRole("rowheader")],
@@ -60,6 +67,12 @@ const PAGES = {
     "/services/shop?by=version",
     (page) => page.getByRole("table", { name: "Old and new version" }),
   ],
+  groups: ["/?groupBy=service.version", (page) => page.getByRole("table", { name: "Groups" })],
+  operation: [
+    "/operation?service=shop&name=work",
+    (page) => page.getByRole("table", { name: "Callers" }),
+  ],
+  calls: ["/calls", (page) => page.getByRole("table", { name: "Database statements" })],
   map: ["/map", (page) => page.getByRole("table", { name: "Edges" })],
   explain: ["/explain?last=30m", (page) => page.getByRole("button", { name: "Period" })],
   doctor: ["/doctor?settled=true", (page) => page.getByText("Fix:")],
@@ -73,9 +86,15 @@ const PAGES = {
 const NOT_FOUND = { expected: /status of 404 .*\/no\/such\/page\)$/ };
 
 const stage = setStage({
-  spans: [a, b, clockAhead(), job, flow, unlinkedConsumer(), { spans: deploy() }].flatMap(
-    ({ spans }) => spans,
-  ),
+  spans: [
+    a,
+    b,
+    clockAhead(),
+    job,
+    flow,
+    unlinkedConsumer(),
+    { spans: [...deploy(), chat] },
+  ].flatMap(({ spans }) => spans),
   isCounted: true,
 });
 
@@ -111,7 +130,7 @@ test("the search box at the top shows its whole placeholder", () =>
       await page.setViewportSize(viewport);
       const hiddenPixels = await page.locator("#find-text").evaluate((box) => {
         box.value = box.placeholder;
-        return box.scrollWidth - box.clientWidth;
+        return box.scrollHeight - box.clientHeight;
       });
       assert.equal(hiddenPixels, 0, `${viewport.width} pixels`);
     }

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { violations } from "./support/accessibility.js";
 import { DESKTOP, PHONE } from "./support/browser.js";
 import { newTraceId } from "./support/otlp.js";
+import { manage } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { waitFor } from "./support/wait.js";
 
@@ -146,7 +147,7 @@ test("an administrator sees the failed traces that a draft loses, opens one, and
 
     await lost.getByRole("link").first().click();
     await page.getByText("the disk is full").first().waitFor();
-    await page.getByRole("link", { name: "Sampling" }).click();
+    await manage(page, "Sampling");
     await lost.waitFor();
     assert.equal(await editor(page).inputValue(), CARELESS);
     const stale = page.getByText("This result is stale");

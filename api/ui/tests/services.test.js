@@ -119,7 +119,9 @@ async function assertSearchesFind(row, count = 2) {
   assert.equal(queries.length, count);
   for (const query of queries) {
     await waitFor(`a trace for ${decodeURIComponent(query)}`, async () => {
-      const { traces, error } = await answerOf(`/v1/traces/search${query}&hints=false`);
+      const { traces, error } = await answerOf(
+        `/v1/traces/search${query.replace(/&baseline=[^&]*/, "")}&hints=false`,
+      );
       assert.ifError(error);
       return traces.length > 0;
     });
@@ -206,7 +208,7 @@ test("environments are told apart, and numbered operations are one row", () =>
     await page.getByText("join several environments").waitFor();
     await page.getByLabel("By environment").check();
     await page.getByRole("link", { name: "shop (test)", exact: true }).click();
-    await page.getByText("2 entry spans").waitFor();
+    await page.getByText("2 requests").waitFor();
     const operations = page.getByRole("table", { name: "Operations" });
     assert.deepEqual(await operations.getByRole("rowheader").allTextContents(), [
       "get cart.{}.price",
@@ -216,7 +218,7 @@ test("environments are told apart, and numbered operations are one row", () =>
 
     await page.getByRole("link", { name: "On the map" }).click();
     await page.getByRole("link", { name: "shop (test) service" }).waitFor();
-    await page.getByRole("button", { name: "Show all environments" }).click();
+    await page.getByLabel("Environment and namespace").selectOption("All environments");
     await page.getByRole("link", { name: "shop service" }).click();
     await page.getByRole("link", { name: "By environment" }).click();
     await assertSearchesFind(page.getByRole("row", { name: /^\(none\)/ }));

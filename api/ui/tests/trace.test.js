@@ -103,7 +103,10 @@ test("keyboard alone reaches the failed span of a large trace", () =>
     const { traceId, spans } = largeTrace(10_000);
     await stage.send(spans);
     await page.goto("/");
-    const trace = page.getByRole("link", { name: /Nightly settlement/ });
+    const trace = page
+      .getByRole("row", { name: /Nightly settlement/ })
+      .getByRole("link")
+      .first();
     await trace.waitFor();
     while (!(await trace.evaluate((link) => link === document.activeElement))) {
       await page.keyboard.press("Tab");

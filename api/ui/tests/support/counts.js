@@ -25,11 +25,13 @@ export function chain(...spans) {
 
 /** Two versions of the service `shop`, each with a call to a database. Such an edge is counted at once. */
 export function deploy() {
+  // Explanations leave out the last ten seconds.
+  const startMs = Date.now() - 20_000;
   return ["1.0", "1.1"].flatMap((version) => {
     const resource = { "service.version": version };
     return chain(
-      { resource, kind: KIND.server },
-      { resource, kind: KIND.client, attributes: { "db.system.name": "redis" } },
+      { resource, startMs, kind: KIND.server },
+      { resource, startMs, kind: KIND.client, attributes: { "db.system.name": "redis" } },
     );
   });
 }

@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { waitFor } from "./wait.js";
 
-/** The links to the listed traces, without those to their matching spans. */
-export const traces = (page) => page.getByRole("region", { name: "Traces" }).locator("li > a");
-export const box = (page) => page.getByRole("searchbox", { name: /trace id/i });
+/** The rows of the listed traces, without those of their matching spans. */
+export const traces = (page) => page.getByRole("table", { name: "Traces" }).locator("tr.trace");
+export const openTrace = (row) => row.first().getByRole("link").first().click();
 export const editor = (page) => page.getByRole("combobox", { name: "Query" });
 
 /** The address of the page with a query. */
@@ -25,7 +25,15 @@ export async function listed(page, count) {
   await traces(page)
     .nth(count - 1)
     .waitFor();
-  const paths = await traces(page).evaluateAll((links) => links.map((link) => link.pathname));
+  const paths = await traces(page)
+    .locator(".start a")
+    .evaluateAll((links) => links.map((link) => link.pathname));
   assert.equal(paths.length, count);
   return paths.map((path) => path.split("/").pop());
+}
+
+/** Opens one of the operators' pages. */
+export async function manage(page, name) {
+  await page.getByRole("button", { name: "Manage" }).click();
+  await page.getByRole("link", { name }).click();
 }

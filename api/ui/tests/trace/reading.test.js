@@ -146,7 +146,7 @@ test("a guessed root is marked in the trace, its flow and the list", () =>
     await page.getByRole("heading", { name: "worker step 7 guessed root" }).waitFor();
     for (const path of ["/", `/flow/${orphanId}`, "/"]) {
       await page.goto(path);
-      await page.getByRole("link", { name: "guessed root worker step 7" }).waitFor();
+      await page.getByRole("row", { name: "guessed root worker step 7" }).waitFor();
       assert.equal(await page.getByText("guessed root").count(), 1);
       await flush(stage.programs[0]);
     }

@@ -24,7 +24,7 @@ const [WIDTH, HEIGHT] = [72, 20];
 
 const TWO_DIGITS = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 
-/** @param {Figures} figures */
+/** @param {{ calls: number, errors: number }} figures */
 export const errorShare = ({ errors, calls }) => errors / calls;
 
 /** @param {number} milliseconds */
@@ -39,7 +39,7 @@ export function shareText(share) {
   return share > 0.99 && share < 1 ? "> 99 %" : `${TWO_DIGITS.format(share * 100)} %`;
 }
 
-/** @param {Figures} figures */
+/** @param {{ calls: number, errors: number }} figures */
 export function errorsOf(figures) {
   const share = errorShare(figures);
   const title = `${count(figures.errors)} of ${counted(figures.calls, "call")}`;
@@ -76,10 +76,11 @@ export function figureColumns(period) {
  * The columns of a table of services, operations or versions.
  * @param {Period} period
  * @param {boolean} areEntries whether only entry spans were counted
- * @param {{ title: string, text: (row: Series) => string, href?: (row: Series) => string }} name the first column
+ * @param {{ title: string, text: (row: Series) => string, href?: (row: Series) => string | undefined }} name the first column
+ * @param {Series[]} [operations] the counts by operation, if a row has several
  * @returns {Column<Series>[]}
  */
-export function seriesColumns(period, areEntries, { title, text, href }) {
+export function seriesColumns(period, areEntries, { title, text, href }, operations = []) {
   /** @type {Record<string, (row: Series) => Element>} */
   const curves = {
     rate: (row) => curve(period.curves(row).rate),
@@ -96,7 +97,14 @@ export function seriesColumns(period, areEntries, { title, text, href }) {
     ...figureColumns(period).map((column) => ({ ...column, curve: curves[column.key ?? ""] })),
     {
       title: "Traces",
-      cell: (row) => traceLinks(groupSearch(row, areEntries), row, period, text(row)),
+      cell: (row) =>
+        traceLinks(
+          groupSearch(row, areEntries),
+          row,
+          period,
+          text(row),
+          operations.filter(({ service }) => service === row.service),
+        ),
     },
   ];
 }

@@ -40,7 +40,7 @@ function grouped(series, keyOf) {
  * @param {Series[]} all
  * @returns {Series}
  */
-function sum(all) {
+export function sum(all) {
   /** @param {(one: Series) => number | undefined} value */
   const total = (value) => all.reduce((sum, one) => sum + (value(one) ?? 0), 0);
   const [{ operation = "", steps }] = all;

@@ -2,6 +2,7 @@
 
 import { address, parameters } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
+import { servicePage } from "../lib/links.js";
 import { chosenParts, selection } from "./scopes.js";
 
 /** @typedef {import("./types.js").Scope} Scope */
@@ -10,23 +11,12 @@ import { chosenParts, selection } from "./scopes.js";
 export const OTHER = "(other)";
 export const ABOUT_OTHER = `${OTHER} sums up the spans whose names exceeded a node's limit on distinct names. No search can select them.`;
 
-/** Names that browsers and proxies leave alone in a path. They would resolve `..`, for example, even if it is encoded. */
-const PLAIN = /^\w[\w.:@-]*$/;
-
-/** The parameters of the time range, which links between these pages keep. */
-function range() {
-  const query = parameters();
-  return { last: query.get("last"), from: query.get("from"), to: query.get("to") };
-}
-
 /**
  * @param {string} name
  * @param {Scope} [scope]
  */
 export function serviceAddress(name, scope) {
-  const kept = { ...selection(scope), ...range() };
-  if (PLAIN.test(name)) return address(`/services/${name}`, kept);
-  return address("/services/-", { name, ...kept });
+  return servicePage(name, selection(scope));
 }
 
 /** The service that the address of this page names. */
@@ -45,7 +35,7 @@ export function namedService() {
  * @param {Scope} [scope]
  */
 export function mapAddress(service, scope) {
-  const values = Object.entries({ service, ...selection(scope), ...range() });
+  const values = Object.entries({ service, ...selection(scope) });
   const query = new URLSearchParams(values.map(([name, value]) => [name, value ?? ""]));
   for (const part of chosenParts()) query.append("by", part);
   return address("/map", query);

@@ -1,18 +1,19 @@
 // The common part of the pages of counts and of the doctor: the time range, the requests, and the line that says what
 // they cover.
 
-import { address, here, parameters, setParameters } from "../lib/address.js";
+import { address, here, parameters, scope, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, inputById, oneLine } from "../lib/dom.js";
+import { byId, element, fill, inputById, prose } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { missing } from "../lib/receipt.js";
+import { offerScopes } from "../lib/scope.js";
 import { Query } from "../search/query.js";
 import { TimeRange } from "../search/range.js";
 import { lengthOf, Period, stepFor } from "./period.js";
-import { scoped, selectionNotes } from "./scopes.js";
+import { scoped } from "./scopes.js";
 
 /** @typedef {import("../lib/types.js").Receipt} Receipt */
 /** @typedef {import("./types.js").Statistics} Statistics */
@@ -20,7 +21,6 @@ import { scoped, selectionNotes } from "./scopes.js";
 
 /** The most series that a node returns. */
 const MAX_SERIES = "2000";
-const CAVEAT = " Percentiles are estimates, and links find only kept traces.";
 
 /** The requests of one drawing of a page. They run one after the other, and later ones get the range of the first. */
 export class Reading {
@@ -46,7 +46,7 @@ export class Reading {
   async ask(path, values) {
     const [first] = this.receipts;
     const query = new URLSearchParams(first ? { from: first.from, to: first.to } : this.range);
-    for (const [name, value] of Object.entries(values)) {
+    for (const [name, value] of Object.entries({ ...scope(), ...values })) {
       for (const one of [value].flat()) query.append(name, one ?? "");
     }
     /** @type {Answer} */
@@ -110,11 +110,10 @@ export class Reading {
 export class CountsPage {
   /**
    * @param {(reading: Reading) => Promise<string>} draw fills the page, and returns the sentence above it
-   * @param {{ caveat: string, again: string }} [words] the end of that sentence, and the description of the key `r`
    */
-  constructor(draw, words = { caveat: CAVEAT, again: "count again" }) {
+  constructor(draw) {
     this.draw = draw;
-    this.words = words;
+
     this.running = new AbortController();
     /** @type {Receipt | undefined} */
     this.receipt = undefined;
@@ -132,6 +131,11 @@ export class CountsPage {
     return [
       button("Refresh", () => this.run()),
       button("Copy link", () => this.copyLink()),
+      element("select", {
+        id: "scopes",
+        "aria-label": "Environment and namespace",
+        autocomplete: "off",
+      }),
       element("select", { id: "range", "aria-label": "Time range" }),
     ];
   }
@@ -139,10 +143,11 @@ export class CountsPage {
   /** @param {import("../lib/keys.js").Key[]} [keys] */
   start(keys = []) {
     startFrame();
+    offerScopes();
     addEventListener("popstate", () => this.run());
     listen([
       ...keys,
-      { keys: ["r"], does: this.words.again, press: () => this.run() },
+      { keys: ["r"], does: "refresh", press: () => this.run() },
       { keys: ["y"], does: "copy the link, with fixed times", press: () => this.copyLink() },
     ]);
     this.run();
@@ -180,17 +185,19 @@ export class CountsPage {
     try {
       const summary = await this.draw(reading);
       const lacks = new Set(reading.receipts.map(missing).filter((text) => text !== null));
-      const errors = [...lacks].map((text) => element("span", { class: "error" }, ` ${text}`));
-      fill(byId("summary"), summary, this.words.caveat, ...errors);
+      const errors = [...lacks].map((text) =>
+        element("span", { class: "error" }, " ", prose(text)),
+      );
+      fill(byId("summary"), summary, ...errors);
       if (reading.hints) {
-        const hints = reading.hints.map((hint) => element("p", {}, sentence(oneLine(hint))));
-        fill(byId("scope"), ...selectionNotes((changes) => this.go(changes)), ...hints);
+        const hints = reading.hints.map((hint) => element("p", {}, prose(sentence(hint))));
+        fill(byId("scope"), ...hints);
       }
       [this.receipt] = reading.receipts;
       content.hidden = false;
     } catch (error) {
       if (isAbort(error) || reading.signal.aborted) return;
-      fill(byId("summary"), element("span", { class: "error" }, sentence(message(error))));
+      fill(byId("summary"), element("span", { class: "error" }, prose(sentence(message(error)))));
       // The figures on the page would answer another question.
       content.hidden = true;
     }

@@ -41,6 +41,7 @@ export class Period {
   constructor({ receipt, stepMs }, endsNow) {
     /** The parameters that ask for the same range again. */
     this.range = { from: receipt.from, to: receipt.to };
+    this.endsNow = endsNow;
     this.from = Date.parse(receipt.from);
     this.to = Date.parse(receipt.to);
     this.stepMs = stepMs ?? this.to - this.from;

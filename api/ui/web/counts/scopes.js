@@ -1,7 +1,7 @@
 // Namespaces and environments, which tell services of one name apart.
 
 import { parameters } from "../lib/address.js";
-import { element, foreign, oneLine } from "../lib/dom.js";
+import { element } from "../lib/dom.js";
 
 /** @typedef {import("./types.js").Scope} Scope */
 
@@ -42,21 +42,6 @@ export function isSelected(scope) {
  */
 export function serviceText({ service, namespace, environment }) {
   return `${namespace ? `${namespace}/` : ""}${service}${environment ? ` (${environment})` : ""}`;
-}
-
-/**
- * Makes the buttons that end each selection.
- * @param {(changes: Record<string, null>) => void} go
- */
-export function selectionNotes(go) {
-  return PARTS.flatMap((part) => {
-    const value = parameters().get(part);
-    const attributes = { type: "button", class: "action", click: () => go({ [part]: null }) };
-    const button = element("button", attributes, `Show all ${part}s`);
-    return value
-      ? [element("p", {}, `Only the ${part} `, foreign(oneLine(value)), " is shown. ", button)]
-      : [];
-  });
 }
 
 /**

@@ -14,6 +14,8 @@ const ROOT_SPAN = 'span:parentID = "0"';
 const CUT_BYTES = 253;
 /** A percentile is the geometric middle of its bucket. This factor leads to the bucket's start. */
 const BUCKET_START = 2 ** (-1 / 8);
+/** A link to slow traces has a threshold for each of the busiest operations, as far as a query has room. */
+const SLOW_CONDITION_BYTES = 1500;
 const UNNAMED = "(unnamed)";
 const TEMPORARY = "(temporary)";
 /** The counts of version 0.2 have this namespace and environment. */
@@ -85,7 +87,7 @@ function mayBeCut(name) {
  * @param {string} name
  * @param {boolean} [isCut]
  */
-function pattern(name, isCut = mayBeCut(name)) {
+export function pattern(name, isCut = mayBeCut(name)) {
   return name.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&") + (isCut ? ".*" : "");
 }
 
@@ -299,26 +301,51 @@ function peer(name, namespace = "[^./]+") {
   );
 }
 
+/** @param {number} percentileMs */
+export function slowerThan(percentileMs) {
+  const micros = Math.floor(percentileMs * BUCKET_START * 1000);
+  return `duration >= ${micros < 10_000 ? `${micros}us` : `${Math.floor(micros / 1000)}ms`}`;
+}
+
 /**
  * The links to the failed traces of a row, and to those from its 95th percentile on.
  * @param {Search | null} search
  * @param {import("./types.js").Figures} figures
  * @param {import("./period.js").Period} period
  * @param {string} subject the name of the row, for screen readers
+ * @param {import("./types.js").Series[]} [operations] those of the row, the busiest first. Each has its own percentile.
  */
-export function traceLinks(search, { errors, p95Ms }, period, subject) {
+export function traceLinks(search, { errors, p95Ms }, period, subject, operations = []) {
   if (!search) return element("span", { class: "soft" }, "no search");
+  const range = period.endsNow ? {} : period.range;
+  // Long addresses are refused by proxies. Without a baseline, all other traces of the same operations are one.
+  const baseline = search("true").length < SLOW_CONDITION_BYTES ? search("true") : null;
   const link = (/** @type {string} */ text, /** @type {string} */ condition, title = "") => {
-    const href = address("/", { q: search(condition), ...period.range, selected: "all" });
+    const href = address("/", {
+      q: search(condition),
+      ...range,
+      baseline,
+      selected: condition === FAILED ? "failed" : "all",
+    });
     const label = `${text} traces of ${oneLine(subject)}`;
     return element("a", { href, "aria-label": label, title: title || null }, text);
   };
-  const micros = Math.floor(p95Ms * BUCKET_START * 1000);
-  const least = micros < 10_000 ? `${micros}us` : `${Math.floor(micros / 1000)}ms`;
+  const [own, named] = [
+    /** @type {string[]} */ ([]),
+    operations.filter(({ operation }) => operation !== OTHER),
+  ];
+  for (const one of named) {
+    if (own.join().length < SLOW_CONDITION_BYTES)
+      own.push(`name ${is(one.operation ?? "")} && ${slowerThan(one.p95Ms)}`);
+  }
+  const scope =
+    own.length < named.length ? `the ${own.length} busiest operations` : "its operations";
   return element(
     "span",
     { class: "traces" },
     errors > 0 ? link("failed", FAILED) : element("span"),
-    link("slow", `duration >= ${least}`, `${duration(micros * 1000)} or longer`),
+    own.length > 1
+      ? link("slow", either(...own), `From the p95 of each of ${scope}`)
+      : link("slow", slowerThan(p95Ms), `About ${duration(p95Ms * 1e6)} or longer`),
   );
 }

@@ -24,12 +24,13 @@ const FIRST_ROWS = 100;
  * @param {Column<Row>[]} columns the first names the row
  * @param {Row[]} rows the busiest first
  * @param {string} [parameter] holds the key of a column, after a minus if the order is descending
+ * @param {string} [usual] its default
  */
-export function sortedTable(label, columns, rows, parameter = "sort") {
+export function sortedTable(label, columns, rows, parameter = "sort", usual = "-calls") {
   const body = element("tbody");
   const more = element("p");
   const headings = columns.map((column) => heading(column, () => sortBy(column)));
-  const chosen = () => parameters().get(parameter) ?? "-calls";
+  const chosen = () => parameters().get(parameter) ?? usual;
 
   /** @param {Column<Row>} column */
   function sortBy({ key, value }) {

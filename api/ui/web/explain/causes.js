@@ -1,8 +1,9 @@
 // One sentence for each service, with its further causes folded.
 
-import { address } from "../lib/address.js";
+import { address, parameters } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
-import { counted, percent } from "../lib/format.js";
+import { counted } from "../lib/format.js";
+import { groupsPage, operationPage, serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 
 /** @param {import("./types.js").Explanation} answer */
@@ -10,7 +11,7 @@ export function causeItems(answer) {
   return [...new Set(answer.causes.map(({ service }) => service))].map((service) => {
     const own = answer.causes.filter((cause) => cause.service === service);
     const [first, ...rest] = own.map((cause) => described(cause, answer));
-    const title = element("summary", {}, counted(rest.length, "further cause"));
+    const title = element("summary", {}, `${counted(rest.length, "more change")} in this service`);
     return element(
       "li",
       {},
@@ -24,28 +25,36 @@ export function causeItems(answer) {
  * @param {import("./types.js").Cause} cause
  * @param {import("./types.js").Explanation} answer
  */
-function described({ summary, query, example, baselineExample, requestShare }, answer) {
+function described(cause, answer) {
+  const { service, operation, summary, query, example, baselineExample, attributes } = cause;
   // A service that has stopped has traces only in the baseline.
   const { from, to, withDropped } = example ? answer.period : answer.baseline;
-  const [span, include] = [example ?? baselineExample, withDropped ? "dropped" : null];
+  const search = { from, to, include: withDropped ? "dropped" : null, selected: "all" };
+  const key = attributes.at(0)?.key;
+  const isNamed = operation !== "(new or rare operations)";
   const targets = {
-    Traces: query && address("/", { q: query, from, to, include, selected: "all" }),
-    Example: span && spanAddress(span.traceId, span.spanId, span.kind),
+    "Open a trace": example && spanAddress(example.traceId, example.spanId, example.kind),
+    "Its last traces":
+      cause.kind === "silent" &&
+      address("/", { ...search, service, from: answer.baseline.from, to: answer.period.to }),
+    "All such traces": example && query && address("/", { q: query, ...search }),
     "Compare with before":
       example &&
       baselineExample &&
       address("/compare", { a: baselineExample.traceId, b: example.traceId }),
+    [`Group by ${oneLine(key ?? "")}`]: key && isNamed && groupsPage(service, operation, key),
+    "Charts of the operation":
+      isNamed && parameters().get("name") !== operation && operationPage(service, operation),
   };
   const links = Object.entries(targets).map(([text, href]) =>
     href ? element("a", { href }, text) : null,
   );
-  const share =
-    example &&
-    element("span", { class: "soft" }, `${percent(requestShare)} of the traces pass here`);
-  return element(
-    "div",
-    {},
-    foreign(oneLine(summary)),
-    element("p", { class: "leads" }, ...links, share),
+  // The sentence begins with its service.
+  const sentence = element(
+    "p",
+    { class: "cause" },
+    serviceLink(service),
+    foreign(summary.slice(service.length)),
   );
+  return element("div", {}, sentence, element("p", { class: "leads" }, ...links));
 }

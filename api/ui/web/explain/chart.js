@@ -1,8 +1,9 @@
 // The durations around both periods, which are shaded and can be dragged.
 
 import { stepFor } from "../counts/period.js";
+import { markReleases } from "../counts/releases.js";
 import { shape } from "../counts/svg.js";
-import { address } from "../lib/address.js";
+import { address, scope } from "../lib/address.js";
 import { ask } from "../lib/api.js";
 import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
 import { duration } from "../lib/format.js";
@@ -50,6 +51,7 @@ export async function drawChart(answer, signal, choose) {
       band(times, side, range, choose),
     );
     const plot = element("div", { class: "plot" }, ...bands, line(curves[at], range, most));
+    markReleases([plot], { from: range[0], to: range[1] });
     const ends = range.map((time) => element("span", {}, stamp(time).slice(0, 11)));
     return element("div", { class: "panel" }, plot, element("p", { class: "times" }, ...ends));
   });
@@ -82,6 +84,7 @@ async function curveOf(spans, range, signal) {
   const [from, to] = range.map((at) => new Date(at).toISOString());
   const path = address("/v1/services/statistics", {
     ...spans,
+    ...scope(),
     from,
     to,
     step: stepFor(range[1] - range[0], STEPS),

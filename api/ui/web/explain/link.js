@@ -7,7 +7,5 @@ import { element } from "../lib/dom.js";
  * @param {Record<string, string | null | undefined>} values its conditions, and its times unless they are those of this page
  */
 export function whatChanged(values) {
-  const own = new URLSearchParams(values.from ? "" : location.search);
-  const times = Object.fromEntries(["last", "from", "to"].map((name) => [name, own.get(name)]));
-  return element("a", { href: address("/explain", { ...times, ...values }) }, "What changed?");
+  return element("a", { href: address("/explain", values) }, "What changed?");
 }

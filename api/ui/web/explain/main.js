@@ -3,9 +3,9 @@
 import { CountsPage } from "../counts/page.js";
 import { here, parameters } from "../lib/address.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, sentence, ZONE } from "../lib/format.js";
-import { Query } from "../search/query.js";
+
 import { stamp } from "../search/series/scale.js";
 import { causeItems } from "./causes.js";
 import { drawChart, timesOf } from "./chart.js";
@@ -17,7 +17,7 @@ const DAY_MS = 86_400_000;
 const LONGEST_TIMEOUT_MS = "60000";
 const CONDITIONS = ["service", "operation", "q"];
 const BASELINE = ["baselineFrom", "baselineTo"];
-const CUT = " A bound has left something out; choose an operation to see more of it.";
+const CUT = " There was too much to show. Choose an operation to see the rest.";
 
 /** @type {Explanation | undefined} */
 let shown;
@@ -50,16 +50,14 @@ function fixed(times) {
 /** @param {import("../counts/page.js").Reading} reading */
 async function draw(reading) {
   const query = parameters();
-  if (!query.has("last") && !query.has("from")) {
-    reading.range.delete("last");
-    page.range.draw(new Query(new URLSearchParams({ last: "15m" })));
-  }
   drawChoices();
   const chosen = [...CONDITIONS, ...BASELINE].map((name) => [name, query.get(name)]);
   /** @type {Explanation} */
   const answer = await reading.ask("/v1/explain", {
     ...Object.fromEntries(chosen),
     timeoutMs: LONGEST_TIMEOUT_MS,
+    // Times that the user has set are compared as they are.
+    findOnset: ["from", ...BASELINE].some((name) => query.has(name)) ? null : "true",
   });
   await drawChart(answer, reading.signal, (times) => page.go(fixed(times)));
   shown = answer;
@@ -67,7 +65,7 @@ async function draw(reading) {
   fill(byId("verdict"), foreign(oneLine(answer.summary)));
   byId("verdict").classList.toggle("error", answer.verdict === "too_few_traces");
   fill(byId("causes"), ...causeItems(answer));
-  fill(byId("hints"), ...answer.hints.map((hint) => element("p", {}, foreign(sentence(hint)))));
+  fill(byId("hints"), ...answer.hints.map((hint) => element("p", {}, prose(sentence(hint)))));
   fill(byId("tree"), ...callTree(answer.tree));
   const narrowed = (/** @type {Record<string, string>} */ to) =>
     here({ ...Object.fromEntries(query), ...to });
@@ -124,5 +122,5 @@ function removal(name) {
   );
 }
 
-const page = new ExplainPage(draw, { caveat: "", again: "compare again" });
+const page = new ExplainPage(draw);
 page.start();

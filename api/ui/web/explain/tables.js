@@ -2,6 +2,7 @@
 
 import { element, foreign, oneLine } from "../lib/dom.js";
 import { duration, percent } from "../lib/format.js";
+import { placeLinks, serviceLink } from "../lib/links.js";
 
 /** @typedef {import("./types.js").Row} Row */
 /** @typedef {import("../lib/dom.js").Child} Child */
@@ -9,22 +10,21 @@ import { duration, percent } from "../lib/format.js";
 const NUMBER = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const INDENT_PIXELS = 12;
 const MOST_INDENTED = 30;
+/** Rows with this share of the request's time are unfolded. */
+const NOTABLE_SHARE = 0.05;
 const ABOUT_TREE =
-  "The figures are means for one request, and the upper bar is the baseline. The last column is the part of the critical path in a row and in those folded into it, so it adds up to the difference of the first row.";
+  "The figures are means for one request. “Waited for” is the time on the critical path, with that of folded rows, so it adds up to the whole request.";
 
 const time = (/** @type {number} */ ms) => duration(ms * 1e6);
 const signed = (/** @type {number} */ ms) =>
   Math.abs(ms) < 0.05 ? "" : `${ms > 0 ? "+" : "−"}${time(Math.abs(ms))}`;
 
-/**
- * @param {Row} row
- * @param {"totalMs" | "criticalMs"} field
- */
-const rise = ({ before, after }, field) => (after?.[field] ?? 0) - (before?.[field] ?? 0);
-
-/** @param {Row[]} rows */
-export function callTree(rows) {
-  if (rows.length === 0) return [];
+/** @param {Row[]} all */
+export function callTree(all) {
+  if (all.length === 0) return [];
+  // Without a baseline, nothing is new.
+  const rows = all[0].before ? all : all.map((row) => ({ ...row, before: row.after }));
+  const notableMs = NOTABLE_SHARE * (rows[0].after?.totalMs ?? Infinity);
   const parents = rows.map(({ depth }, at) =>
     rows
       .slice(0, at)
@@ -33,7 +33,8 @@ export function callTree(rows) {
   );
   const open = new Set([0]);
   for (let at = rows.length - 1; at > 0; at -= 1) {
-    if (rows[at].isCause || open.has(at)) open.add(parents[at]);
+    if (rows[at].isCause || (rows[at].after?.criticalMs ?? 0) > notableMs || open.has(at))
+      open.add(parents[at]);
   }
   const most = Math.max(
     ...rows.flatMap(({ before, after }) => [before?.totalMs ?? 0, after?.totalMs ?? 0]),
@@ -61,10 +62,14 @@ export function callTree(rows) {
       line.querySelector("button")?.setAttribute("aria-expanded", String(open.has(at)));
       line.querySelector("button")?.replaceChildren(open.has(at) ? "−" : "+");
     }
-    const critical = rows.map((row) => rise(row, "criticalMs"));
+    const critical = rows.map((row) => [row.before?.criticalMs ?? 0, row.after?.criticalMs ?? 0]);
     for (let at = rows.length - 1; at >= 0; at -= 1) {
-      if (lines[at].hidden) critical[parents[at]] += critical[at];
-      lines[at].lastElementChild?.replaceChildren(signed(critical[at]));
+      const [was, now] = critical[at];
+      for (const side of lines[at].hidden ? [0, 1] : [])
+        critical[parents[at]][side] += critical[at][side];
+      const [waited, change] = [...lines[at].children].slice(-2);
+      waited.replaceChildren(now < 0.05 ? "" : time(now));
+      change.replaceChildren(signed(now - was));
     }
   };
   fold();
@@ -74,11 +79,11 @@ export function callTree(rows) {
     "Failed",
     "Time",
     "Before and after",
-    "Difference",
-    "Critical path",
+    "Waited for",
+    "Change",
   ];
   return [
-    ...table("Where the time went", titles, lines),
+    ...table("Where the time goes", titles, lines),
     element("p", { class: "note" }, ABOUT_TREE),
   ];
 }
@@ -90,8 +95,10 @@ export function callTree(rows) {
  */
 function callLine(row, twist, most) {
   twist.style.marginInlineStart = `${INDENT_PIXELS * Math.min(row.depth, MOST_INDENTED)}px`;
-  const peer = row.peer ? ` (${row.peer})` : "";
-  const name = oneLine(row.isGap ? `hop to ${row.peer}` : `${row.service} ${row.operation}${peer}`);
+  const detail = row.statement ?? (row.peer && `(${row.peer})`);
+  const name = row.isGap
+    ? ["hop to ", serviceLink(row.peer ?? "")]
+    : [...placeLinks(row.service, row.operation), detail && foreign(` ${oneLine(detail)}`, "soft")];
   const bars = /** @type {const} */ (["before", "after"]).map((side) => {
     const bar = element("i", { class: side });
     bar.style.width = `${(100 * (row[side]?.totalMs ?? 0)) / most}%`;
@@ -102,7 +109,7 @@ function callLine(row, twist, most) {
       twist,
       novelty(row),
       row.isCause ? element("b", { class: "error" }, "cause ") : null,
-      element("span", { title: name }, foreign(name)),
+      element("span", { title: detail && oneLine(detail) }, ...name),
     ],
     both(row, ({ calls }) => NUMBER.format(calls)),
     row.before?.errors || row.after?.errors
@@ -110,7 +117,7 @@ function callLine(row, twist, most) {
       : "",
     both(row, ({ totalMs }) => time(totalMs)),
     element("div", { class: "bars" }, ...bars),
-    signed(rise(row, "totalMs")),
+    "",
     "",
   );
 }
@@ -179,7 +186,7 @@ function table(title, columns, lines) {
   );
   const whole = element(
     "table",
-    {},
+    { class: "compared" },
     element("thead", {}, element("tr", {}, ...titles)),
     element("tbody", {}, ...lines),
   );

@@ -8,14 +8,39 @@ export function parameters() {
   return new URLSearchParams(location.search);
 }
 
+/** @param {string[]} names */
+const present = (names) =>
+  Object.fromEntries([...parameters()].filter(([name, value]) => value && names.includes(name)));
+
+/** The parameters of this page's time range. */
+export const timeRange = () => present(CARRIED[0]);
+
+/** The parameters of this page's environment and namespace. */
+export const scope = () => present(CARRIED.slice(1).flat());
+
+/** @typedef {URLSearchParams | Record<string, string | null | undefined>} Values */
+
+/** These groups of parameters travel with every link to a page, unless the link names a member of the group. */
+const CARRIED = [["last", "from", "to"], ["environment"], ["namespace"]];
+
 /**
  * @param {string} path as the node knows it, such as `/v1/services`
- * @param {URLSearchParams | Record<string, string | null | undefined>} [values]
- * @returns {string} the address for the browser, with the tenant of this page
+ * @param {Values} [values]
+ * @returns {string} the address for the browser, with the tenant of this page. That of a page has its range and scope too.
  */
 export function address(path, values = {}) {
+  const given = values instanceof URLSearchParams ? [...values] : Object.entries(values);
+  const isOpen = (/** @type {string[]} */ group) => !given.some(([name]) => group.includes(name));
+  const names = /^\/(v1|login)\b/.test(path) ? [] : CARRIED.filter(isOpen).flat();
+  return joined(path, [...given, ...Object.entries(present(names))]);
+}
+
+/**
+ * @param {string} path
+ * @param {Iterable<[string, string | null | undefined]>} entries
+ */
+function joined(path, entries) {
   const query = new URLSearchParams();
-  const entries = values instanceof URLSearchParams ? values : Object.entries(values);
   for (const [name, value] of entries) {
     if (value !== null && value !== undefined && value !== "") query.append(name, value);
   }
@@ -34,10 +59,10 @@ function pagePath() {
 
 /**
  * The address of this page with other parameters.
- * @param {Parameters<typeof address>[1]} values
+ * @param {Values} values
  */
 export function here(values) {
-  return address(pagePath(), values);
+  return joined(pagePath(), values instanceof URLSearchParams ? values : Object.entries(values));
 }
 
 /** The address of the login page, which returns to this one. */

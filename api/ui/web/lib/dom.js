@@ -106,7 +106,7 @@ export function oneLine(text) {
 /** @param {string} text */
 export function notify(text) {
   const notice = byId("notice");
-  notice.textContent = text;
+  fill(notice, prose(text));
   clearTimeout(Number(notice.dataset.timer));
   notice.dataset.timer = String(setTimeout(() => notice.replaceChildren(), 6000));
 }
@@ -123,4 +123,17 @@ export function offer(id, choices, chosen) {
     : [...choices, [chosen, chosen]];
   fill(byId(id), ...all.map(([value, label]) => element("option", { value }, label)));
   inputById(id).value = chosen;
+}
+
+/**
+ * A message of the node, in which backticks enclose code.
+ * @param {string} text
+ */
+export function prose(text) {
+  const parts = visible(text).split(/\x60([^\x60]+)\x60/);
+  return element(
+    "bdi",
+    {},
+    ...parts.map((part, at) => (at % 2 ? element("code", {}, part) : part)),
+  );
 }

@@ -11,7 +11,7 @@ import { asked, isPlain, session, tenantOf } from "./session.js";
 
 /**
  * Starts the top of a page with data. Its requests wait until the tenant is known, and for ever if it cannot be read.
- * @param {import("./finder.js").Search} [search] given if the page searches itself
+ * @param {() => void} [search] given if the page searches itself
  */
 export function startFrame(search) {
   startFinder(search);
@@ -98,10 +98,17 @@ function drawTop(known) {
 
 /** @param {string | null} tenant */
 function linkPages(tenant) {
-  for (const link of document.querySelectorAll("a")) {
-    if (!link.matches(".brand, .top nav a")) continue;
-    link.search = tenant ? new URLSearchParams({ tenant }).toString() : "";
-  }
+  const top = /** @type {HTMLElement} */ (document.querySelector(".top"));
+  const update = () => {
+    const query = new URL(address("/", { tenant }), location.href).searchParams;
+    if (!tenant) query.delete("tenant");
+    for (const link of top.querySelectorAll("a")) {
+      if (link.matches(".brand, nav a")) link.search = String(query);
+    }
+  };
+  update();
+  // A page changes its time range without being loaded again.
+  for (const event of ["pointerover", "focusin", "click"]) top.addEventListener(event, update);
 }
 
 /** The choice between UTC and the browser's zone, unless they are the same. */

@@ -59,8 +59,8 @@ function showKeys(keys) {
   const box = element("input", { type: "checkbox", id: "letters" });
   box.checked = lettersAreOn();
   box.addEventListener("change", () => localStorage.setItem(SETTING, box.checked ? "on" : "off"));
-  const choice = element("label", { for: "letters" }, box, " Single letters are keys");
-  openDialog("Keys", list, element("p", {}, choice));
+  const choice = element("label", { for: "letters" }, box, " Use single letters as shortcuts");
+  openDialog("Keyboard shortcuts", list, element("p", {}, choice));
 }
 
 /** @type {Record<string, string>} */

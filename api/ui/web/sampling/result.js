@@ -1,7 +1,7 @@
 // The result of a dry run: first the losses, then the policy in force and the draft side by side.
 
 import { address } from "../lib/address.js";
-import { element, foreign, oneLine } from "../lib/dom.js";
+import { element, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, counted, sentence, size, stepText, timeAndAge } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 import { examples, table } from "./table.js";
@@ -20,6 +20,7 @@ import { examples, table } from "./table.js";
  * @property {Changed} lost
  * @property {Changed} lostErrors
  * @property {{ service: string, operation: string, traces: number }[]} lostOperations
+ * @property {string[]} [warnings] probable mistakes in the file
  * @property {string[]} notes they also say that daily figures extrapolate the window
  * @property {import("../lib/types.js").Receipt} receipt
  */
@@ -34,7 +35,7 @@ const SEARCH_MARGIN_MS = 300_000;
  * @param {string | null} tenant named if the cluster has others
  */
 export function result(answer, tenant) {
-  const { window, traces, receipt } = answer;
+  const { window, traces, receipt, warnings = [] } = answer;
   const length = stepText(Math.max(1, Math.round(window.seconds)) * 1000);
   const whose = tenant ? ` of tenant “${tenant}”` : "";
   const compared = `Compared ${counted(traces, "trace")}${whose} from the ${length} before ${timeAndAge(window.to, Date.now())}.`;
@@ -43,6 +44,7 @@ export function result(answer, tenant) {
     element("p", {}, compared, gap ? null : " Complete."),
     gap ? element("p", { class: "error" }, gap, " More may be lost than is shown.") : null,
     tenant ? element("p", {}, "The file also applies to the other tenants: try it on each.") : null,
+    ...warnings.map((text) => element("p", { class: "error" }, prose(sentence(text)))),
   ];
   const notes = answer.notes.map((note) => element("p", { class: "soft" }, sentence(note)));
   if (traces === 0) {

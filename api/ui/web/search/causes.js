@@ -11,6 +11,7 @@ import {
   timeOfDay,
   zoneAt,
 } from "../lib/format.js";
+import { operationPage, placeLinks, serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 import { finding, folding } from "./findings.js";
 
@@ -18,8 +19,8 @@ import { finding, folding } from "./findings.js";
 /** @typedef {import("../lib/dom.js").Child} Child */
 
 /** The entries that fit without scrolling, and how many of them loops get however many failures there are. */
-const ENTRIES = 6;
-const LOOP_ENTRIES = 2;
+const ENTRIES = 4;
+const LOOP_ENTRIES = 1;
 
 /**
  * @param {import("./types.js").Differences} answer
@@ -32,15 +33,27 @@ export function drawCauses(answer, isEstimate, narrow) {
   const loops = answer.repeats.map((call) => loop(call, narrow));
   // The further operations may include traces of the named ones.
   const hasFurther = answer.operations.some(({ service }) => !service);
-  const roots = answer.operations.map((one) => root(one, isEstimate || hasFurther, narrow));
+  // Behind a caller that does not trace, no trace has a root.
+  const rooted = answer.operations.filter((one) => !one.rootIsGuessed);
+  const listed = rooted.length > 0 ? rooted : answer.operations;
+  const rootless = answer.operations.reduce(
+    (sum, one) => sum + (listed.includes(one) ? 0 : one.selected),
+    0,
+  );
+  const roots = listed.map((one) => root(one, isEstimate || hasFurther, narrow));
   const shownLoops = Math.min(loops.length, LOOP_ENTRIES);
   const shownFailures = Math.min(failures.length, ENTRIES - shownLoops);
   const sample = `estimated from ${counted(answer.selected.read, "trace")}`;
   fill(
     byId("causes"),
     part("Failures", isExact ? "" : sample, failures, shownFailures),
-    part("Repeated calls", "selected or not", loops, shownLoops),
-    part("Root operations", "", roots, ENTRIES - shownFailures - shownLoops),
+    part("Repeated calls", "in any of the traces", loops, shownLoops),
+    part(
+      "Root operations",
+      rootless > 0 ? `and ${counted(rootless, "trace")} whose root has not arrived` : "",
+      roots,
+      ENTRIES - shownFailures - shownLoops,
+    ),
   );
 }
 
@@ -94,7 +107,7 @@ function failure(group, isExact, narrow) {
     element("span", { class: "error" }, isExact ? count(traces) : `≈ ${about(traces)}`),
     finding(group.query, narrow, text, foreign(text)),
     "in ",
-    foreign(`${oneLine(group.service)} ${oneLine(group.operation)}`),
+    ...placeLinks(group.service, group.operation),
     " · ",
     example(group.example, `first at ${time}`),
     isExact ? null : " or earlier",
@@ -113,12 +126,12 @@ function loop(call, narrow) {
     // A loop fails nothing, so its traces are seldom among the selected ones.
     finding(call.query, (query) => narrow(query, "all"), text, foreign(text)),
     "by ",
-    foreign(oneLine(call.service)),
+    serviceLink(call.service),
     " for ",
-    foreign(oneLine(call.rootOperation)),
+    placeLinks(call.rootService, call.rootOperation)[2],
     " · ",
     example(call.example, `${own} of ${whole}`),
-    ` · in ${count(call.foundIn)} of ${count(call.read)} read`,
+    ` · in ${count(call.foundIn)} of ${count(call.read)} traces examined`,
   );
 }
 
@@ -135,5 +148,7 @@ function root({ service, operation, selected, others, query }, isEstimate, narro
     isEstimate ? `≈ ${about(selected)}` : count(selected),
     finding(query, narrow, text, foreign(text)),
     others === 0 ? "all of its traces" : `${percent(selected / all)} of ${total}`,
+    service && " · ",
+    service && element("a", { href: operationPage(service, operation) }, "charts"),
   );
 }

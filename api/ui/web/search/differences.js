@@ -1,7 +1,8 @@
 // The attributes that distinguish the selected traces from the others.
 
-import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { about, count, counted, duration, percent } from "../lib/format.js";
+import { serviceLink } from "../lib/links.js";
 import { missing } from "../lib/receipt.js";
 import { finding, folding } from "./findings.js";
 
@@ -11,11 +12,13 @@ import { finding, folding } from "./findings.js";
 
 /** The bars are short, so that statements and addresses have room. */
 const BAR_PIXELS = 24;
+/** With fewer traces on a side nothing is shown, and with fewer than the second number only stark differences are. */
+const [LEAST_TRACES, ENOUGH_TRACES] = [3, 10];
 
 /** @type {[string, string][]} */
 const CHOICES = [
   ["failed", "Failed"],
-  ["slow", "Slowest 5 %"],
+  ["outliers", "Slow"],
   ["all", "All"],
 ];
 
@@ -30,12 +33,13 @@ export function drawSelection(distribution, selected, select) {
   const failures = Number.isInteger(failed) ? count(failed) : `about ${about(failed)}`;
   /** @type {Record<string, string>} */
   const texts = {
-    failed: `Selected: ${failures} failed of ${total}`,
-    slow: `Selected: the slowest 5 % of ${total}, from ${duration(slowMs * 1e6)} on`,
-    all: isEstimate ? `All: ${total}` : `All ${total}`,
+    failed: `${failures} failed of ${total}`,
+    outliers: `The slowest 5 % of each operation, among ${total}`,
+    slow: `The slowest 5 % of ${total}, from ${duration(slowMs * 1e6)} on`,
+    all: `${total} in all`,
   };
-  byId("selection").textContent = texts[selected] ?? `Selected: a part of ${total}`;
-  byId("uncounted").textContent = missing(distribution.receipt);
+  byId("selection").textContent = texts[selected] ?? `The marked part of ${total}`;
+  fill(byId("uncounted"), prose(missing(distribution.receipt) ?? ""));
   const buttons = CHOICES.map(([value, label]) =>
     element(
       "button",
@@ -49,16 +53,27 @@ export function drawSelection(distribution, selected, select) {
 /**
  * @param {Differences} answer
  * @param {Narrow} narrow
+ * @param {(key: string) => void} group
  */
-export function drawDifferences(answer, narrow) {
+export function drawDifferences(answer, narrow, group) {
   const place = byId("differences");
   const note = element("p", { class: "soft" }, basis(answer));
-  byId("uncounted").textContent ||= missing(answer.receipt);
-  if (answer.attributes.length === 0) {
-    const none = element("p", {}, "No attribute sets them apart from the others.");
-    fill(place, answer.compared > 0 ? none : null, note);
+  if (!byId("uncounted").textContent) fill(byId("uncounted"), prose(missing(answer.receipt) ?? ""));
+  const fewest = Math.min(answer.selected.read, answer.others.read);
+  if (answer.attributes.length === 0 || fewest < LEAST_TRACES) {
+    const none =
+      fewest < ENOUGH_TRACES
+        ? "There are too few traces to compare. Choose a longer time range."
+        : "No attribute sets these traces apart from the others.";
+    fill(
+      place,
+      element("h3", { class: "head" }, "What differs"),
+      answer.compared > 0 ? element("p", {}, none) : null,
+      note,
+    );
     return;
   }
+  if (fewest < ENOUGH_TRACES) note.append(" These are few, so a difference may be chance.");
   const number = element("span", { class: "soft" }, counted(answer.attributes.length, "value"));
   const head = element(
     "tr",
@@ -68,9 +83,9 @@ export function drawDifferences(answer, narrow) {
     element("th", { scope: "col" }, "others"),
   );
   const rows = answer.attributes.flatMap((difference) => {
-    const alike = (difference.alike ?? []).map((one) => row(one, narrow, null));
+    const alike = (difference.alike ?? []).map((one) => row(one, narrow, group, null));
     for (const one of alike) one.classList.add("alike");
-    return [row(difference, narrow, folding(alike, "alike")), ...alike];
+    return [row(difference, narrow, group, folding(alike, "alike")), ...alike];
   });
   const table = element("table", {}, element("thead", {}, head), element("tbody", {}, ...rows));
   fill(place, element("div", {}, table), note);
@@ -80,22 +95,23 @@ export function drawDifferences(answer, narrow) {
  * Says which traces were compared.
  * @param {Differences} answer
  */
-function basis({ selected, others, compared, isEstimate, othersQuery }) {
+function basis({ selected, others, compared, isEstimate }) {
   if (selected.traces === 0) return "";
-  if (others.traces === 0) return "All traces are selected, so there are none to compare with.";
-  if (compared === 0) return "No other traces of their root operations were found to compare with.";
-  const read = `${count(selected.read)} selected and ${counted(others.read, othersQuery ? "healthy trace" : "other trace")}`;
+  if (others.traces === 0 || (compared === 0 && others.read === 0))
+    return "These are all traces of their operations. Choose “Failed” or “Slow”, or drag over the chart, to compare a part with the rest.";
+  const read = `${count(selected.read)} selected and ${counted(others.read, "other trace")}`;
   const alone = 1 - compared / selected.traces;
   const rest = alone > 0 ? ` ${percent(alone)} of the selected had none to compare with.` : "";
-  return `From ${isEstimate ? "a sample of " : ""}${read} of the same root operations.${rest}`;
+  return `Compared ${isEstimate ? "a sample of " : ""}${read} of the same root operations.${rest}`;
 }
 
 /**
  * @param {Difference} difference
  * @param {Narrow} narrow
+ * @param {(key: string) => void} group
  * @param {HTMLElement | null} fold
  */
-function row(difference, narrow, fold) {
+function row(difference, narrow, group, fold) {
   const { key, value, excerpt, isPart, query, service, selectedShare, otherShare } = difference;
   const [whole, shown] = [value, excerpt ?? value].map(
     (text) => `${oneLine(key)} ${isPart ? "has" : "="} ${oneLine(text)}`,
@@ -103,12 +119,32 @@ function row(difference, narrow, fold) {
   const name = finding(query, narrow, `Show only traces where ${whole}`, foreign(shown));
   const of =
     service && key !== "service.name"
-      ? element("span", { class: "soft" }, " ", foreign(oneLine(service)))
+      ? element("span", { class: "soft" }, " ", serviceLink(service))
       : null;
   return element(
     "tr",
     {},
-    element("td", {}, element("span", { class: "what" }, name, of, fold)),
+    element(
+      "td",
+      {},
+      element(
+        "span",
+        { class: "what" },
+        name,
+        of,
+        fold,
+        element(
+          "button",
+          {
+            type: "button",
+            class: "action fold",
+            "aria-label": `Group by ${oneLine(key)}`,
+            click: () => group(key),
+          },
+          "Group by",
+        ),
+      ),
+    ),
     element("td", {}, share(selectedShare, "bar selected", BAR_PIXELS)),
     element("td", {}, share(otherShare, "bar", BAR_PIXELS)),
   );

@@ -1,9 +1,10 @@
 // The editor of the query. The node completes the text and finds its errors, so there is no parser here.
 
-import { address } from "../lib/address.js";
+import { address, timeRange } from "../lib/address.js";
 import { ask, isAbort, pause } from "../lib/api.js";
-import { byId, element, fill, foreign } from "../lib/dom.js";
+import { byId, element, fill, prose } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { savedSearches } from "./saved.js";
 import { Words } from "./words.js";
 
 /** @typedef {import("../lib/types.js").Completion} Completion */
@@ -14,6 +15,7 @@ const REST_MS = 120;
 
 /** Offered while the editor is empty. They name no attribute, so they work with any traffic. */
 const EXAMPLES = [
+  ["status=error duration>500ms", "conditions need no TraceQL"],
   ["{ status = error }", "failed spans"],
   ["{ kind = client && duration > 500ms }", "slow calls"],
   ["{ kind = server } >> { status = error } | select(statusMessage)", "failures below a request"],
@@ -27,22 +29,13 @@ const EXAMPLES = [
 const CARET_KEYS = ["ArrowLeft", "ArrowRight", "Home", "End"];
 
 export class Editor {
-  /**
-   * @param {() => void} run
-   * @param {() => URLSearchParams} range the times whose names and values are suggested
-   */
-  constructor(run, range) {
-    this.run = run;
-    this.range = range;
-    this.input = /** @type {HTMLTextAreaElement} */ (byId("q"));
+  constructor() {
+    this.input = /** @type {HTMLTextAreaElement} */ (byId("find-text"));
     this.words = new Words(this.input);
     this.asking = new AbortController();
     /** The text that the page knows of. */
     this.given = "";
-    byId("editing").addEventListener("submit", (event) => {
-      event.preventDefault();
-      run();
-    });
+
     this.input.addEventListener("input", () => {
       this.mark(null);
       this.suggest(REST_MS);
@@ -89,7 +82,7 @@ export class Editor {
     const mark = error && element("mark", {}, text.slice(from, to));
     // The blank gives an empty last line its height.
     fill(byId("mirror"), text.slice(0, from), mark, `${text.slice(to)} `);
-    fill(byId("q-error"), error && foreign(sentence(error.message)));
+    fill(byId("q-error"), error && prose(sentence(error.message)));
     this.input.setAttribute("aria-invalid", String(error !== null));
   }
 
@@ -105,11 +98,7 @@ export class Editor {
    */
   press({ key, shiftKey, ctrlKey }) {
     const { words, input } = this;
-    if (key === "Enter" && !shiftKey) {
-      if (!words.takeActive()) this.run();
-      return true;
-    }
-    if (key === "Tab") return !shiftKey && words.takeActive();
+    if (key === "Enter" || key === "Tab") return !shiftKey && words.takeActive();
     if ((key === "ArrowDown" || key === "ArrowUp") && words.take && !shiftKey) {
       words.move(key === "ArrowDown" ? 1 : -1);
       return true;
@@ -134,15 +123,22 @@ export class Editor {
     const { value: q, selectionStart: at } = this.input;
     this.words.outdate();
     if (q.trim() === "") {
-      this.words.open(EXAMPLES, 0, ({ text }) => {
-        this.input.value = text;
-        this.run();
+      const saved = savedSearches();
+      this.words.open([...saved, ...EXAMPLES], 0, (word) => {
+        const search = saved.find((one) => one === word);
+        if (search) return location.assign(address("/", search.values));
+        this.input.value = word.text;
+        this.input.form?.requestSubmit();
       });
       return true;
     }
     try {
       await pause(delayMs, signal);
-      const asked = new URLSearchParams([["q", q], ["at", String(at)], ...this.range()]);
+      const asked = new URLSearchParams([
+        ["q", q],
+        ["at", String(at)],
+        ...Object.entries(timeRange()),
+      ]);
       /** @type {Completion} */
       const answer = await ask(address("/v1/query/complete", asked), { signal });
       signal.throwIfAborted();

@@ -1,12 +1,13 @@
 // The heat map of traces by time and duration. Dragging selects a box in it.
 
+import { markReleases } from "../counts/releases.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { about, count, counted, dayOf, timeOfDay, zoneAt } from "../lib/format.js";
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
 /** Heights in pixels: all rows of cells, and the strip of failures below them. overview.css reserves their sum. */
-const CELLS = 112;
+const CELLS = 136;
 const FAILURES = 16;
 
 /** Length of a time in the URL. Seconds are precise enough for a box. */
@@ -54,7 +55,7 @@ export class HeatMap {
       label.style.top = `${(rowsMs.length - row) * this.rowHeight}px`;
       return label;
     });
-    const mark = element("span", { class: "error" }, "✗");
+    const mark = element("span", { class: "error" }, "failed");
     mark.style.top = `${CELLS + FAILURES}px`;
     fill(byId("durations"), ...labels, mark);
     const isDated = dayOf(distribution.from) !== dayOf(distribution.to);
@@ -69,6 +70,8 @@ export class HeatMap {
     const total = isEstimate ? `about ${about(traces)} traces` : counted(traces, "trace");
     const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]}`;
     this.canvas.setAttribute("aria-label", text);
+    const from = Date.parse(distribution.from);
+    markReleases([this.plot], { from, to: from + this.columns * distribution.columnMs });
     this.paint();
     this.showBox(selected);
   }

@@ -1,6 +1,6 @@
 // The node's hints about an answer, and the queries that it proposes instead.
 
-import { byId, element, fill, foreign, visible } from "../lib/dom.js";
+import { byId, element, fill, prose, visible } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 
 let drawn = "";
@@ -17,7 +17,7 @@ export function drawHints({ hints = [], suggestions = [] }, run) {
   const all = new Set([...hints, ...suggestions.map(({ hint }) => hint)]);
   const paragraphs = [...all].map((hint) => {
     const query = suggestions.find((suggestion) => suggestion.hint === hint)?.query;
-    if (query === undefined) return element("p", {}, foreign(sentence(hint)));
+    if (query === undefined) return element("p", {}, prose(sentence(hint)));
     const button = element(
       "button",
       { type: "button", class: "action", click: () => run(query) },
@@ -26,7 +26,7 @@ export function drawHints({ hints = [], suggestions = [] }, run) {
     );
     // A hint may end with its query, which the button shows.
     const text = hint.endsWith(`: ${query}`) ? hint.slice(0, -query.length - 2) : hint;
-    return element("p", {}, foreign(sentence(text)), button);
+    return element("p", {}, prose(sentence(text)), button);
   });
   fill(byId("hints"), ...paragraphs);
 }

@@ -2,10 +2,10 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
-import { byId, fill } from "../lib/dom.js";
+import { byId, fill, prose } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
-import { items } from "./list.js";
+import { heading, items } from "./list.js";
 
 /** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
 
@@ -48,14 +48,18 @@ export async function follow(filter, showHints, signal) {
         show(
           decided,
           { isFirst: round === 0, hasSpans },
-          "Traces that began 20 seconds ago: newer ones are not decided yet.",
+          "These traces began 20 seconds ago, because newer ones are not decided yet.",
         );
       } else {
-        show(newest, { isFirst: round === 0, hasSpans }, "The newest traces, dropped ones too.");
+        show(
+          newest,
+          { isFirst: round === 0, hasSpans },
+          "These are the newest traces, including dropped ones.",
+        );
       }
     } catch (error) {
       if (isAbort(error)) throw error;
-      byId("problem").textContent = sentence(message(error));
+      fill(byId("problem"), prose(sentence(message(error))));
     }
     await pause(PAUSE_MS, signal);
   }
@@ -82,14 +86,18 @@ function show(answer, { isFirst, hasSpans }, what) {
   if (isFirst || !isUsed) {
     list.classList.remove("dated");
     const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
-    fill(list, ...items(answer.traces, { longestMs, isLive: true, hasSpans }));
+    fill(
+      list,
+      heading(null),
+      ...items(answer.traces, { longestMs, isLive: true, hasSpans, columns: [] }),
+    );
   }
   byId("problem").textContent = "";
   byId("results").classList.remove("waiting");
   const text =
     answer.traces.length === 0
       ? "No traces in the last minute."
-      : `${what} The list stands still under the pointer.`;
+      : `${what} The list pauses while you point at it.`;
   fill(byId("receipt"), missing(answer.receipt) ?? text);
 }
 

@@ -1,18 +1,30 @@
 // The start page: a query, and the traces or series that answer it.
 
-import { address, parameters, setParameters } from "../lib/address.js";
+import { address, here, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, isWrongQuery, message, Refusal } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
+import {
+  byId,
+  element,
+  fill,
+  foreign,
+  inputById,
+  notify,
+  offer,
+  oneLine,
+  prose,
+} from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
-import { Adding } from "./adding.js";
+import { offerScopes } from "../lib/scope.js";
+import { Changes } from "./changes.js";
 import { Editor } from "./editor.js";
 import { drawHints } from "./hints.js";
-import { moveFocus } from "./list.js";
+import { listedTraces, moveFocus } from "./list.js";
 import { isInstant, Query } from "./query.js";
 import { TimeRange } from "./range.js";
+import { canSave, isSaved, toggleSaved } from "./saved.js";
 import { hideStart } from "./start.js";
 import { DEFAULT_SPANS, Traces } from "./traces.js";
 
@@ -29,16 +41,10 @@ const NO_QUERY = { q: "", isSeries: false, isComparison: false };
 export class SearchPage {
   constructor() {
     this.query = new Query(parameters());
-    this.editor = new Editor(
-      () => this.changed(),
-      () => this.query.range(),
-    );
+    this.editor = new Editor();
     this.range = new TimeRange(this.query, () => this.changed());
     this.traces = new Traces(this);
-    this.adding = new Adding(
-      (condition) => this.add(condition),
-      () => this.traces.services,
-    );
+    this.changes = new Changes();
     this.running = new AbortController();
     /** @type {import("../lib/types.js").Receipt | null} */
     this.receipt = null;
@@ -49,7 +55,18 @@ export class SearchPage {
   }
 
   start() {
-    startFrame((text, q, isWhole) => this.find(text, q, isWhole));
+    startFrame(() => this.changed());
+    offerScopes();
+    byId("group").addEventListener("click", async () => {
+      const { pickKey } = await import("../groups/picker.js");
+      pickKey("Group by", (key) => this.change({ groupBy: key }));
+    });
+    byId("save").addEventListener("click", () => {
+      toggleSaved();
+      this.drawControls();
+      if (isSaved())
+        notify("The search is saved in this browser. Click into the empty search box to find it.");
+    });
     this.onChange("live", "click", () => {
       this.query.isLive = !this.query.isLive;
     });
@@ -58,7 +75,7 @@ export class SearchPage {
     });
     this.onChange("unlink", "click", () => {
       this.query.linkedTo = null;
-      byId("add").focus();
+      byId("group").focus();
     });
     this.onChange("spans", "change", () => {
       this.query.spans = inputById("spans").value;
@@ -68,26 +85,28 @@ export class SearchPage {
     });
     byId("clear").addEventListener("click", () => {
       this.replace("");
-      byId("add").focus();
+      byId("group").focus();
     });
-    byId("refresh").addEventListener("click", () => this.changed());
+    byId("refresh").addEventListener("click", () => this.refresh());
     byId("copy").addEventListener("click", () => this.copyLink());
     addEventListener("popstate", () => {
       this.query = new Query(parameters());
       this.run();
     });
     listen([
-      { keys: ["e"], does: "edit the query", press: () => byId("q").focus() },
+      { keys: ["e"], does: "edit the query", press: () => byId("find-text").focus() },
       { keys: ["ArrowDown", "j"], does: "next trace", press: () => moveFocus(1) },
-      { keys: ["ArrowUp", "k"], does: "trace before", press: () => moveFocus(-1) },
-      { keys: ["r"], does: "search again", press: () => this.changed() },
+      { keys: ["ArrowUp", "k"], does: "previous trace", press: () => moveFocus(-1) },
+      { keys: ["r"], does: "search again", press: () => this.refresh() },
       { keys: ["y"], does: "copy the link, with fixed times", press: () => this.copyLink() },
     ]);
     addEventListener("pagehide", () => {
-      const shown = byId("list").childElementCount;
+      const shown = listedTraces().length;
       history.replaceState({ scrollY, shown }, "");
     });
     this.run();
+    // All parts have their room now.
+    byId("filters").parentElement?.removeAttribute("hidden");
   }
 
   /**
@@ -107,19 +126,39 @@ export class SearchPage {
     this.takeDraft();
     const shown = new Query(parameters()).toAddress();
     const next = this.query.toAddress();
-    if (String(next) !== String(shown)) history.pushState(null, "", address("/", next));
+    if (String(next) !== String(shown)) history.pushState(null, "", here(next));
     this.run();
+  }
+
+  refresh() {
+    this.changes.prepare(null);
+    this.changed();
+  }
+
+  /** @param {Partial<Query>} changes */
+  change(changes) {
+    Object.assign(this.query, changes);
+    this.changed();
   }
 
   takeDraft() {
     const text = this.editor.takeDraft();
     if (text === null) return;
-    this.query.replace(text);
-    this.draft = text;
+    this.query.baseline = null;
+    // Words and conditions that are typed after a query narrow it.
+    const { q } = this.known;
+    const further = /[})]$/.test(q) && text.startsWith(q) ? text.slice(q.length).trim() : "";
+    if (/^(?!(with|by)\s*\()[\p{L}\d"]/u.test(further)) {
+      this.query.replace(q);
+      this.query.added.push({ name: "text", value: further });
+    } else {
+      this.query.replace(text);
+      this.draft = text;
+    }
   }
 
   /**
-   * Turns a draft that is no whole query into a condition, which the node reads like the text of the search box.
+   * Turns a draft that is no whole query into a condition, which the node reads as typed text.
    * @param {AbortSignal} signal
    */
   async readDraft(signal) {
@@ -132,36 +171,17 @@ export class SearchPage {
     if (answer.textIsQuery) return;
     query.q = "";
     query.added.unshift({ name: "text", value: draft });
-    history.replaceState(history.state, "", address("/", query.toAddress()));
+    history.replaceState(history.state, "", here(query.toAddress()));
   }
 
-  /** @param {import("./query.js").Condition} condition */
-  add(condition) {
-    // A condition that the node has refused would spoil each later one.
-    if (byId("problem").textContent) this.query.added = [];
-    this.takeDraft();
-    this.query.added.push(condition);
-    this.changed();
-  }
-
-  /** @param {string} q */
-  replace(q) {
+  /**
+   * @param {string} q
+   * @param {string | null} [baseline]
+   */
+  replace(q, baseline = null) {
     this.editor.show(q);
     this.query.replace(q);
-    this.changed();
-  }
-
-  /** @type {import("../lib/finder.js").Search} */
-  find(text, q, isWhole) {
-    const narrows = this.query.q && !this.known.isSeries && !isWhole;
-    if (narrows) this.add({ name: "text", value: text });
-    else this.replace(q);
-  }
-
-  /** @param {string} selected */
-  select(selected) {
-    this.query.selected = selected;
-    this.changed();
+    this.change({ baseline });
   }
 
   copyLink() {
@@ -178,7 +198,7 @@ export class SearchPage {
       fixed.to = this.receipt.to;
     }
     if (!this.known.isSeries) fixed.selected ??= this.traces.shownSelection;
-    copy(address("/", fixed.toAddress()));
+    copy(here(fixed.toAddress()));
   }
 
   async run() {
@@ -194,6 +214,7 @@ export class SearchPage {
       await this.readDraft(signal);
       await this.read(signal);
       this.drawControls();
+      this.drawGroups(signal);
       await (this.known.isSeries ? this.runSeries(signal) : this.traces.run(signal));
     } catch (error) {
       if (!isAbort(error) && !signal.aborted) this.fail(error);
@@ -218,7 +239,7 @@ export class SearchPage {
     // A query that the user wrote keeps its spelling.
     if (!isJoined) {
       query.replace(reading.query);
-      history.replaceState(history.state, "", address("/", query.toAddress()));
+      history.replaceState(history.state, "", here(query.toAddress()));
       if (!this.editor.isEdited) this.editor.show(query.q);
     }
     const isComparison = reading.isComparison === true;
@@ -233,12 +254,24 @@ export class SearchPage {
     const { query } = this;
     const { isSeries } = this.known;
     this.range.draw(query);
+    const isFirstPage = !(
+      query.q ||
+      query.added.length > 0 ||
+      query.linkedTo ||
+      query.isLive ||
+      query.groupBy
+    );
+    this.changes.prepare(isFirstPage ? query.scoped(query.range()) : null);
+    if (isFirstPage) byId("overview").hidden = false;
+    byId("save").hidden = !canSave();
+    byId("save").textContent = isSaved() ? "Forget this search" : "Save this search";
+    byId("groups").hidden = isSeries || !query.groupBy;
     byId("clear").hidden = !query.q && query.added.length === 0;
     byId("live").setAttribute("aria-pressed", String(query.isLive));
     inputById("dropped").checked = query.hasDropped;
     offer("spans", SPANS, query.spans ?? DEFAULT_SPANS);
     offer("step", STEPS, query.step ?? "");
-    for (const id of ["live", "with-dropped", "results"]) byId(id).hidden = isSeries;
+    for (const id of ["live", "with-dropped", "group", "results"]) byId(id).hidden = isSeries;
     byId("series").hidden = !isSeries;
     byId("with-step").hidden = !isSeries || this.known.isComparison;
     byId("with-spans").hidden = isSeries || !query.q;
@@ -250,6 +283,16 @@ export class SearchPage {
   }
 
   /** @param {AbortSignal} signal */
+  async drawGroups(signal) {
+    const { q, groupBy: key } = this.query;
+    if (!key || this.known.isSeries) return;
+    const { drawGroups } = await import("../groups/table.js");
+    drawGroups(byId("groups"), { q, key, range: this.query.range(), signal }, (groupBy) =>
+      this.change({ groupBy }),
+    );
+  }
+
+  /** @param {AbortSignal} signal */
   async runSeries(signal) {
     byId("overview").hidden = true;
     fill(byId("list"));
@@ -257,7 +300,7 @@ export class SearchPage {
     hideStart();
     const place = byId("series");
     if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Counting…"));
-    const asked = this.query.conditions();
+    const asked = this.query.scoped();
     // A comparison is shown for the whole range, so samples of each step would only make its answer larger.
     if (this.known.isComparison) asked.set("instant", "true");
     else if (this.query.step) asked.set("step", this.query.step);
@@ -281,13 +324,14 @@ export class SearchPage {
     if (isPastBox && this.query.selected?.includes(",")) {
       // The box is outside of the present time range.
       this.query.selected = null;
-      history.replaceState(null, "", address("/", this.query.toAddress()));
+      history.replaceState(null, "", here(this.query.toAddress()));
       this.run();
       return;
     }
     const isMarked = isWrongQuery(error) && error.detail.field === "q" && !this.editor.isEdited;
     if (isMarked) this.editor.mark(error.detail);
-    else byId("problem").textContent = sentence(message(error));
+    else fill(byId("problem"), prose(sentence(message(error))));
+    if (!this.changes.asked) this.changes.prepare(null);
     fill(byId("causes"));
     if (byId("overview").classList.contains("waiting")) byId("overview").hidden = true;
     // The list is done if only the heat map or the differences failed. Else what is shown answers another query.

@@ -67,7 +67,9 @@ function joined(found, page) {
       ...earlier,
       complete: earlier.complete && later.complete,
       missing: [...earlier.missing, ...later.missing],
-      cold: { archives: (earlier.cold?.archives ?? 0) + (later.cold?.archives ?? 0) },
+      cold: later.cold
+        ? { ...later.cold, archives: (earlier.cold?.archives ?? 0) + later.cold.archives }
+        : earlier.cold,
     },
   };
 }

@@ -1,29 +1,29 @@
 // The search of the page, as stored in its URL.
 
+import { scope } from "../lib/address.js";
+
 /**
  * @typedef {object} Condition
  * @property {string} name the name of the parameter
  * @property {string} value
  */
 
-/** The kinds of conditions that need no TraceQL, in display order, with their labels. */
-export const KINDS = [
-  { name: "service", label: "service" },
-  { name: "operation", label: "operation" },
-  { name: "tag", label: "attribute" },
-  { name: "contains", label: "contains the text" },
-  { name: "value", label: "any attribute is" },
-  { name: "exists", label: "has the attribute" },
-  { name: "minDurationMs", label: "takes at least (ms)" },
-  { name: "maxDurationMs", label: "takes at most (ms)" },
-  { name: "status", label: "span status" },
-  { name: "kind", label: "span kind" },
-  { name: "minSpanDurationMs", label: "a span takes at least (ms)" },
-  { name: "maxSpanDurationMs", label: "a span takes at most (ms)" },
-];
-
 /** The parameters that the node turns into TraceQL. */
-const TRANSLATED = [...KINDS.map(({ name }) => name), "text"];
+const TRANSLATED = [
+  "service",
+  "operation",
+  "tag",
+  "contains",
+  "value",
+  "exists",
+  "minDurationMs",
+  "maxDurationMs",
+  "status",
+  "kind",
+  "minSpanDurationMs",
+  "maxSpanDurationMs",
+  "text",
+];
 
 export const RANGES = [
   { last: "5m", label: "last 5 min" },
@@ -65,13 +65,19 @@ export class Query {
     this.hasDropped = parameters.get("include") === "dropped";
     /** The id of a trace to which a span must have a link. */
     this.linkedTo = parameters.get("linkedTo");
-    /** `failed`, `slow`, `all` or a box; `null` if the user has not chosen. */
+    /** `failed`, `outliers`, `slow`, `all` or a box; `null` if the user has not chosen. */
     this.selected = parameters.get("selected");
     this.isLive = parameters.get("live") === "1";
     /** The matching spans that are listed for each set; `null` if the user has not chosen. */
     this.spans = parameters.get("spss");
     /** The step of series; `null` lets the node choose. */
     this.step = parameters.get("step");
+    /** The query before the first click on a finding. Its traces are compared with if all of `q` are selected. */
+    this.baseline = parameters.get("baseline");
+    this.order = parameters.get("order");
+    /** The attributes that the results show. */
+    this.columns = parameters.getAll("column");
+    this.groupBy = parameters.get("groupBy");
   }
 
   /** @returns {URLSearchParams} the parameters in the URL of the page */
@@ -81,7 +87,11 @@ export class Query {
     if (this.selected) query.set("selected", this.selected);
     if (this.isLive) query.set("live", "1");
     if (this.spans) query.set("spss", this.spans);
-    if (this.step) query.set("step", this.step);
+    const { step, baseline, order, groupBy } = this;
+    for (const [name, value] of Object.entries({ step, baseline, order, groupBy })) {
+      if (value) query.set(name, value);
+    }
+    for (const key of this.columns) query.append("column", key);
     return query;
   }
 
@@ -93,9 +103,14 @@ export class Query {
     return query;
   }
 
+  /** @param {URLSearchParams} query gets the environment and the namespace of the page */
+  scoped(query = this.conditions()) {
+    return new URLSearchParams([...query, ...Object.entries(scope())]);
+  }
+
   /** @returns {URLSearchParams} the parameters of searches and surveys */
   filter() {
-    const query = this.conditions();
+    const query = this.scoped();
     if (this.hasDropped) query.set("include", "dropped");
     if (this.linkedTo) query.set("linkedTo", this.linkedTo);
     return query;

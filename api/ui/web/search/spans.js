@@ -2,6 +2,7 @@
 
 import { element, foreign, oneLine } from "../lib/dom.js";
 import { count, counted, duration, valueText } from "../lib/format.js";
+import { placeLinks } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 
 /** @typedef {import("../lib/types.js").FoundTrace} FoundTrace */
@@ -14,51 +15,97 @@ const IN_ROW = ["name", "duration", "traceDuration", "resource.service.name"];
 
 /**
  * @param {FoundTrace} trace
- * @param {number} longestMs the duration of a full bar
+ * @param {import("./list.js").Options} options
  * @returns {HTMLElement[]}
  */
-export function spanSets(trace, longestMs) {
+export function spanSets(trace, options) {
   const sets = trace.spanSets ?? [];
-  const draw = (/** @type {SpanSet} */ set) => spanSet(trace, set, longestMs);
-  const first = sets.slice(0, FIRST_SETS).map(draw);
+  const draw = (/** @type {SpanSet} */ set) => spanSet(trace, set, options);
+  const first = sets.slice(0, FIRST_SETS).flatMap(draw);
   if (sets.length <= FIRST_SETS) return first;
   const showRest = () => {
-    const rest = sets.slice(FIRST_SETS).map(draw);
+    const rest = sets.slice(FIRST_SETS).flatMap(draw);
     more.replaceWith(...rest);
-    rest[0].querySelector("a")?.focus();
+    rest
+      .find((one) => one.querySelector("a"))
+      ?.querySelector("a")
+      ?.focus();
   };
   const label = `Show ${counted(sets.length - FIRST_SETS, "more group")}`;
   const button = element("button", { type: "button", class: "action", click: showRest }, label);
-  const more = element("div", { class: "set" }, element("p", { class: "about" }, button));
+  const more = about(options, button);
   return [...first, more];
 }
 
 /**
  * @param {FoundTrace} trace
  * @param {SpanSet} set
- * @param {number} longestMs
+ * @param {import("./list.js").Options} options
  */
-function spanSet(trace, { matched, attributes, spans }, longestMs) {
+function spanSet(trace, { matched, attributes, spans }, options) {
   const values = pairs(Object.entries(attributes));
   const isWhole = matched === spans.length;
   const size = isWhole
     ? counted(matched, "span")
     : `${count(spans.length)} of ${count(matched)} spans`;
-  const head =
-    values.length > 0 || !isWhole ? element("p", { class: "about" }, ...values, size) : null;
-  const rows = spans.map((span) => row(trace, span, longestMs));
-  return element("div", { class: "set" }, head, ...rows);
+  const head = values.length > 0 || !isWhole ? [about(options, ...values, size)] : [];
+  const rows = spans.map((span) => row(trace, span, options));
+  return [...head, ...rows];
+}
+
+/**
+ * @param {import("./list.js").Options} options
+ * @param {...(Node | string)} children
+ */
+function about({ columns }, ...children) {
+  return element(
+    "tr",
+    { class: "set" },
+    element("td"),
+    element("td", { class: "soft", colspan: 3 + columns.length }, ...children),
+  );
+}
+
+/**
+ * A row whose first link also takes the clicks on its plain text.
+ * @param {string} style
+ * @param {HTMLElement} link
+ * @param {...HTMLElement} cells
+ */
+export function linkedRow(style, link, ...cells) {
+  const click = (/** @type {Event} */ { target }) => {
+    if (target instanceof Element && !target.closest("a") && !String(getSelection())) link.click();
+  };
+  return element(
+    "tr",
+    { class: `row ${style}`, click },
+    element("td", { class: "start" }, link),
+    ...cells,
+  );
+}
+
+/**
+ * @param {number} ms
+ * @param {HTMLElement} bar
+ */
+export function took(ms, bar) {
+  return element(
+    "td",
+    { class: "took" },
+    duration(ms * 1e6),
+    element("span", { class: "track" }, bar),
+  );
 }
 
 /**
  * @param {FoundTrace} trace
  * @param {import("../lib/types.js").MatchedSpan} span
- * @param {number} longestMs
+ * @param {import("./list.js").Options} options
  */
-function row(trace, span, longestMs) {
+function row(trace, span, options) {
   const isFailed = span.status === "error";
   const part = (/** @type {number} */ ms) =>
-    Math.min(Math.max((100 * ms) / (longestMs || 1), 0), 99);
+    Math.min(Math.max((100 * ms) / (options.longestMs || 1), 0), 99);
   const offset = part(Date.parse(span.startTime) - Date.parse(trace.startTime));
   const bar = element("i", { class: "bar", "aria-hidden": "true" });
   bar.style.marginInlineStart = `${offset}%`;
@@ -66,20 +113,13 @@ function row(trace, span, longestMs) {
   const fields = Object.entries(span.fields).filter(
     ([name]) => !IN_ROW.includes(name) && !(name === "status" && isFailed),
   );
-  return element(
-    "a",
-    { class: "row", href: spanAddress(trace.traceId, span.spanId) },
-    element(
-      "span",
-      { class: "root" },
-      isFailed ? element("span", { class: "error" }, "✗ ") : null,
-      foreign(oneLine(span.service), "soft"),
-      " ",
-      foreign(oneLine(span.name)),
-    ),
-    element("span", { class: "took" }, duration(span.durationMs * 1e6)),
-    element("span", { class: "track" }, bar),
-    element("span", { class: "fields" }, ...pairs(fields)),
+  const mark = element("span", { class: "error mark" }, isFailed ? "✗" : "");
+  return linkedRow(
+    "set",
+    element("a", { href: spanAddress(trace.traceId, span.spanId) }, mark, "matching span"),
+    element("td", { class: "root" }, ...placeLinks(span.service, span.name)),
+    took(span.durationMs, bar),
+    element("td", { class: "fields", colspan: 1 + options.columns.length }, ...pairs(fields)),
   );
 }
 

@@ -3,7 +3,7 @@
 import { whatChanged } from "../explain/link.js";
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
-import { byId, element, fill } from "../lib/dom.js";
+import { byId, element, fill, prose } from "../lib/dom.js";
 import { dayOf, sentence, timeOfDay, ZONE } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
@@ -11,7 +11,7 @@ import { drawCauses } from "./causes.js";
 import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
 import { drawHints } from "./hints.js";
-import { items } from "./list.js";
+import { heading, items, listedTraces } from "./list.js";
 import { follow, untilVisible } from "./live.js";
 import { searchToLimit } from "./paging.js";
 import { drawStart, hideStart } from "./start.js";
@@ -19,7 +19,7 @@ import { drawStart, hideStart } from "./start.js";
 /** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
-/** Traces per page of the list. If all traces fit, the list is not limited to the slowest 5 %. */
+/** Traces per page of the list. If all traces fit, the list is not limited to the slow ones. */
 const PAGE_TRACES = 50;
 const FIRST_TRACE_PAUSE_MS = 2000;
 /** Most traces that are loaded again when the user navigates back. */
@@ -30,17 +30,13 @@ export class Traces {
   /** @param {import("./main.js").SearchPage} page */
   constructor(page) {
     this.page = page;
-    this.heatMap = new HeatMap((selected) => page.select(selected));
+    this.heatMap = new HeatMap((selected) => page.change({ selected }));
     /** @type {string | null} */
     this.nextCursor = null;
     /** @type {import("./list.js").Options} */
-    this.drawing = { longestMs: 0, isLive: false, hasSpans: false };
+    this.drawing = { longestMs: 0, isLive: false, hasSpans: false, columns: [] };
     this.shownSelection = "failed";
-    /**
-     * The services of the matching spans in the list, or else those of its roots.
-     * @type {string[]}
-     */
-    this.services = [];
+
     byId("more").addEventListener("click", () => this.more());
   }
 
@@ -68,11 +64,6 @@ export class Traces {
   /** @param {SearchAnswer} answer */
   note(answer) {
     drawHints(answer, (q) => this.page.replace(q));
-    const services = answer.traces.flatMap(
-      ({ spanSets, rootService }) =>
-        spanSets?.flatMap(({ spans }) => spans.map(({ service }) => service)) ?? rootService,
-    );
-    this.services = [...new Set(services)].filter(Boolean);
   }
 
   /**
@@ -88,7 +79,10 @@ export class Traces {
     // Few traces link to one trace, and the healthy ones are wanted too.
     const chosen = this.page.query.selected ?? (this.page.query.linkedTo ? "all" : null);
     // The threshold for slow traces is known only after the heat map is loaded.
-    const first = chosen === "slow" ? null : await this.search(chosen ?? "failed", signal);
+    const first =
+      chosen === "slow" || chosen === "outliers"
+        ? null
+        : await this.search(chosen ?? "failed", signal);
     const isFound = first !== null && (first.traces.length > 0 || chosen !== null);
     if (isFound) this.show(first, chosen ?? "failed");
     const query = this.page.query.filter();
@@ -98,22 +92,38 @@ export class Traces {
     query.delete("last");
     query.set("from", distribution.from);
     query.set("to", distribution.to);
-    const slowest = distribution.traces > PAGE_TRACES ? "slow" : "all";
-    const selected = chosen ?? (isFound ? "failed" : slowest);
+    let selected =
+      chosen ?? (isFound ? "failed" : distribution.traces > PAGE_TRACES ? "outliers" : "all");
     const isEmpty = distribution.traces === 0;
     byId("overview").hidden = isEmpty;
     byId("overview").classList.remove("waiting");
-    if (!isEmpty) {
-      this.heatMap.draw(distribution, selected);
-      drawSelection(distribution, selected, (next) => this.page.select(next));
-      const [from, to] = selected.split(",");
-      byId("choices").append(whatChanged({ q: this.page.query.q, ...(to && { from, to }) }));
-    }
+    if (isEmpty) this.page.changes.prepare(null);
+    else this.drawOverview(distribution, selected);
     // An empty heat map does not prove that nothing matches: it leaves out the traces that are kept as linked.
-    if (!isFound) this.show(await this.search(selected, signal, query), selected);
+    if (!isFound) {
+      let found = await this.search(selected, signal, query);
+      if (!chosen && selected === "outliers" && found.traces.length === 0) {
+        selected = "all";
+        this.drawOverview(distribution, selected);
+        found = await this.search(selected, signal, query);
+      }
+      this.show(found, selected);
+    }
     hideStart();
+    this.page.changes.load(this.page.query.scoped(this.page.query.range()));
     if (isEmpty) await this.waitForFirst(signal);
     else await this.compare(selected, signal, query, distribution);
+  }
+
+  /**
+   * @param {Distribution} distribution
+   * @param {string} selected
+   */
+  drawOverview(distribution, selected) {
+    this.heatMap.draw(distribution, selected);
+    drawSelection(distribution, selected, (next) => this.page.change({ selected: next }));
+    const [{ q, baseline }, [from, to]] = [this.page.query, selected.split(",")];
+    if (q || to) byId("choices").append(whatChanged({ q: baseline ?? q, ...(to && { from, to }) }));
   }
 
   /**
@@ -128,15 +138,22 @@ export class Traces {
     const query = new URLSearchParams(surveyed);
     query.set("selected", selected);
     query.set("parts", "true");
+    const { q: own, baseline } = this.page.query;
+    if (own) query.set("baseline", baseline ?? "{}");
     /** @type {import("./types.js").Differences} */
     const answer = await ask(address("/v1/traces/differences", query), { signal });
     /** @type {import("./types.js").Narrow} */
     const narrow = (q, next) => {
-      if (next) this.page.query.selected = next;
-      this.page.replace(q);
+      this.page.query.selected = next ?? selected;
+      this.page.replace(q, baseline ?? (own || null));
     };
     drawCauses(answer, isEstimate, narrow);
-    drawDifferences(answer, narrow);
+    // All traces with a value are of interest if it makes them slow, and not only the slowest of them.
+    drawDifferences(
+      answer,
+      (q) => narrow(q, selected === "outliers" ? "all" : selected),
+      (groupBy) => this.page.change({ groupBy }),
+    );
   }
 
   /**
@@ -150,6 +167,8 @@ export class Traces {
     const query = this.withSpans(filter);
     query.set("selected", selected);
     query.set("failures", "true");
+    query.set("order", this.page.query.order ?? "");
+    for (const key of this.page.query.columns) query.append("column", key);
     query.set("shared", "true");
     const restored = cursor ? 0 : Math.min(history.state?.shown ?? 0, MAX_RESTORED);
     query.set("limit", String(Math.max(PAGE_TRACES, restored)));
@@ -171,10 +190,22 @@ export class Traces {
     this.shownSelection = selected;
     const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
     const isDated = dayOf(answer.receipt.from) !== dayOf(Date.now());
-    this.drawing = { longestMs, isLive: false, isDated, hasSpans: this.spansPerSet !== "0" };
+    this.drawing = {
+      longestMs,
+      isLive: false,
+      isDated,
+      hasSpans: this.spansPerSet !== "0",
+      columns: this.page.query.columns,
+    };
     this.note(answer);
     byId("list").classList.toggle("dated", isDated);
-    fill(byId("list"), ...items(answer.traces, this.drawing));
+    const focused = byId("list").querySelector("thead :focus")?.id;
+    fill(
+      byId("list"),
+      answer.traces.length > 0 ? heading(this.page) : null,
+      ...items(answer.traces, this.drawing),
+    );
+    document.getElementById(focused ?? "")?.focus();
     this.showEnd(answer);
     byId("results").classList.remove("waiting");
   }
@@ -192,18 +223,23 @@ export class Traces {
     this.nextCursor = answer.nextCursor;
     byId("more").hidden = answer.nextCursor === null;
     const isSample = answer.traces.some((trace) => trace.probability < 1 && !isLinked(trace));
-    const complete = isSample
-      ? "Complete. Some of these traces were kept as a sample, so numbers of traces are estimates."
-      : "Complete.";
-    const isEmpty = byId("list").childElementCount === 0;
-    const none = isEmpty ? "No trace is like that. " : "";
-    fill(byId("receipt"), none, missing(answer.receipt) ?? complete, fromArchives(answer.receipt));
+    const [lacking, isEmpty] = [missing(answer.receipt), listedTraces().length === 0];
+    const none = `No ${{ failed: "failed ", outliers: "slow " }[this.shownSelection] ?? ""}traces match in this time range.`;
+    const end = isEmpty ? none : answer.nextCursor ? "" : "There are no more results.";
+    const sample = isSample
+      ? " Sampling has kept only some traces, so the counts are estimates."
+      : "";
+    fill(byId("receipt"), prose(lacking ?? end), sample, fromArchives(answer.receipt));
     if (isEmpty && !this.page.query.hasDropped) {
       const include = () => {
         this.page.query.hasDropped = true;
         this.page.changed();
       };
-      const button = element("button", { type: "button" }, "Search dropped traces too");
+      const button = element(
+        "button",
+        { type: "button", class: "action" },
+        "Search dropped traces too",
+      );
       button.addEventListener("click", include);
       byId("receipt").append(" ", button);
     }
@@ -225,7 +261,7 @@ export class Traces {
     } catch (error) {
       if (isAbort(error)) return;
       button.hidden = false;
-      byId("problem").textContent = sentence(message(error));
+      fill(byId("problem"), prose(sentence(message(error))));
     }
   }
 
@@ -245,6 +281,8 @@ export class Traces {
       await pause(FIRST_TRACE_PAUSE_MS, signal);
       await untilVisible(signal);
     }
-    if (hasWaited) await this.survey(signal);
+    if (!hasWaited) return;
+    this.page.drawControls();
+    await this.survey(signal);
   }
 }

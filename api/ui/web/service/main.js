@@ -13,11 +13,14 @@ import {
 } from "../counts/names.js";
 import { CountsPage } from "../counts/page.js";
 import { isSelected, NONE, PARTS } from "../counts/scopes.js";
+import { groupSearch } from "../counts/searches.js";
 import { sortedTable } from "../counts/table.js";
 import { whatChanged } from "../explain/link.js";
-import { here, parameters } from "../lib/address.js";
+import { offerGroups } from "../groups/section.js";
+import { address, here, parameters } from "../lib/address.js";
 import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
+import { operationPage } from "../lib/links.js";
 import { drawCharts } from "./charts.js";
 import { Comparison, pairOf } from "./versions.js";
 
@@ -45,13 +48,19 @@ async function draw(reading) {
   const groups = await reading.statistics({ ...spans, step }, [view()]);
   const pair = isByVersion() ? pairOf(groups.series) : null;
   const both = pair && (await reading.statistics(spans, ["operation", "version"]));
+  const operations =
+    view() === "operation" ? [] : (await reading.statistics(spans, ["operation"])).series;
   const map = await reading.map(service);
 
   const period = reading.period(total);
   drawViews();
+  const requests = areEntries()
+    ? '(kind = server || kind = consumer || span:parentID = "0")'
+    : "true";
+  offerGroups(page, groupSearch({ service }, false)?.(requests) ?? "", reading);
   drawComparison(pair && both && { pair, both }, groups.series, period);
   drawCurves(total.series, pair, groups.series, period);
-  drawGroups(groups.series, period);
+  drawGroups(groups.series, operations, period);
   const edges = drawEdges(map, period);
   const names = [...groups.series, ...(both?.series ?? [])].flatMap((one) => [
     one.operation,
@@ -69,7 +78,7 @@ async function draw(reading) {
  * @param {Period} period
  */
 function summary(total, period) {
-  const noun = areEntries() ? "entry span" : "span";
+  const noun = areEntries() ? "request" : "span";
   const nothing = `No ${noun}s of this service were counted in this time range.`;
   fill(byId("nothing"), total ? null : nothing);
   const failed = total ? `, of which ${shareText(total.errors / total.calls)} failed` : "";
@@ -84,6 +93,7 @@ function drawViews() {
     link.setAttribute("href", here(query));
     link.ariaCurrent = by === view() ? "true" : null;
   }
+  byId("its-calls").setAttribute("href", address("/calls", { service }));
   byId("on-map").setAttribute("href", mapAddress(service));
   byId("on-map").nextElementSibling?.remove();
   byId("on-map").after(whatChanged({ service }));
@@ -128,20 +138,24 @@ function drawCurves(total, pair, groups, period) {
 
 /**
  * @param {Series[]} groups
+ * @param {Series[]} operations
  * @param {Period} period
  */
-function drawGroups(groups, period) {
+function drawGroups(groups, operations, period) {
   const by = view();
   const title = by[0].toUpperCase() + by.slice(1);
   const text = (/** @type {Series} */ row) =>
     row.operation ?? (isByVersion() ? versionText(row.version) : row[by] || NONE);
-  const href = PARTS.some((part) => part === by)
-    ? (/** @type {Series} */ row) => serviceAddress(service, row)
-    : undefined;
+  const href = (/** @type {Series} */ row) => {
+    if (isByVersion() || row.operation === OTHER) return undefined;
+    return row.operation === undefined
+      ? serviceAddress(service, row)
+      : operationPage(service, row.aroundNumbers?.join("…") ?? row.operation);
+  };
   drawTable(
     "groups",
     `${title}s`,
-    seriesColumns(period, areEntries(), { title, text, href }),
+    seriesColumns(period, areEntries(), { title, text, href }, operations),
     folded(groups),
   );
 }

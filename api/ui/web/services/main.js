@@ -5,8 +5,11 @@ import { ABOUT_OTHER, OTHER, serviceAddress } from "../counts/names.js";
 import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
 import { chosenParts, partChoices, serviceText } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
-import { byId, fill } from "../lib/dom.js";
+import { byId, element, fill } from "../lib/dom.js";
 import { count, counted, stepText } from "../lib/format.js";
+import { silentServices } from "./silence.js";
+
+/** @typedef {import("../counts/types.js").Series} Series */
 
 /** Most steps of a small curve. */
 const STEPS = 36;
@@ -20,13 +23,42 @@ async function draw(reading) {
     { kind: "entry", step: await reading.step(STEPS) },
     chosenParts(),
   );
-  const { series, isCut } = answer;
+  const { isCut } = answer;
   const period = reading.period(answer);
-  const columns = seriesColumns(period, true, {
-    title: "Service",
-    text: serviceText,
-    href: (row) => serviceAddress(row.service, row),
-  });
+  const operations = await reading.statistics({ kind: "entry" }, ["operation"]);
+  const silent = await silentServices(answer, period, chosenParts(), reading.signal);
+  const series = [...new Set([...answer.series, ...silent.keys()])];
+  const [name, ...figures] = seriesColumns(
+    period,
+    true,
+    { title: "Service", text: serviceText, href: (row) => serviceAddress(row.service, row) },
+    operations.series,
+  );
+  /** @type {typeof figures} */
+  const columns = [
+    {
+      ...name,
+      cell: (row) =>
+        element(
+          "span",
+          {},
+          name.cell(row),
+          silent.has(row) ? element("small", {}, " ", silent.get(row)) : null,
+        ),
+    },
+    ...figures.map((column) => ({
+      ...column,
+      value:
+        column.value &&
+        ((/** @type {Series} */ row) => (row.calls > 0 && column.value?.(row)) || 0),
+      cell: (/** @type {Series} */ row) => {
+        // The mean rate of the range would hide that it is 0 now.
+        if (column.key === "rate" && silent.has(row))
+          return element("b", { class: "error" }, "silent");
+        return row.calls > 0 ? column.cell(row) : "–";
+      },
+    })),
+  ];
   drawTable = () => {
     const rows = series.filter((row) => passesFilter(serviceText(row)));
     const passing = `The filter leaves ${count(rows.length)} of ${counted(series.length, "service")}.`;
@@ -35,7 +67,9 @@ async function draw(reading) {
     fill(byId("other"), rows.some((row) => row.service === OTHER) ? ABOUT_OTHER : null);
   };
   drawTable();
-  const services = counted(series.length, "service");
+  const services =
+    counted(series.length, "service") +
+    (silent.size > 0 ? `, ${count(silent.size)} of them silent` : "");
   const cut = isCut ? " There are more; these are the busiest." : "";
   return `${services}, ${period.text()}, in steps of ${stepText(period.stepMs)}.${cut}`;
 }

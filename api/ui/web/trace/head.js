@@ -42,7 +42,7 @@ export function drawHead(outline, page) {
     element("p", {}, ...durations(head), ` · ${facts.join(" · ")}`),
     waits(outline.gaps),
     failedFirst(outline, page.select),
-    retries(outline.retries.retried.size),
+    retries([...outline.attempts.values()].filter((number) => number > 1).length),
     element("p", {}, reason(head, firstErrorEnd(outline))),
     ...notes(outline, page.aligned).map((note) => element("p", {}, prose(note))),
   );

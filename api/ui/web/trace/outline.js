@@ -5,7 +5,6 @@ import { KINDS } from "../lib/span.js";
 import { shapeOf } from "../lib/tree.js";
 import { waitName } from "../time/scale.js";
 import { Colours } from "./colours.js";
-import { findRetries } from "./retries.js";
 
 /** @typedef {import("../lib/types.js").TraceOutline} TraceOutline */
 
@@ -45,7 +44,8 @@ export class Outline {
     });
     /** The failed rows from which their request has recovered. */
     this.recovered = new Set(head.recovered?.map(({ row }) => row));
-    this.retries = findRetries(this, (row) => this.has(row, ERROR));
+    /** The number of each attempt at a call that was retried, by its row. */
+    this.attempts = new Map(head.attempts?.map(([row, number]) => [row, number]));
     /** Long times in which no span runs. */
     this.gaps = gaps.map(({ fromNanos, toNanos, isQueue, queue, waitNanos }) => ({
       from: fromNanos,

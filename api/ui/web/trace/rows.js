@@ -260,9 +260,8 @@ function label(outline, row) {
  * @param {import("./outline.js").Outline} outline
  * @param {number} row
  */
-function retryText({ retries, recovered }, row) {
-  const number = retries.numbers.get(row);
-  if (number) return `retry ${count(number)}`;
-  if (retries.retried.has(row)) return "retried";
+function retryText({ attempts, recovered }, row) {
+  const number = attempts.get(row);
+  if (number) return number > 1 ? `retry ${count(number - 1)}` : "retried";
   return recovered.has(row) ? "recovered" : "";
 }

@@ -1,8 +1,10 @@
 // The answer to a metrics query: a chart with its legend and tables, or a comparison.
 
-import { element, fill, foreign, oneLine } from "../../lib/dom.js";
+import { markReleases } from "../../counts/releases.js";
+import { element, fill, foreign, oneLine, prose } from "../../lib/dom.js";
 import { count, stepText, ZONE } from "../../lib/format.js";
 import { fromArchives, missing } from "../../lib/receipt.js";
+import { loadStyles } from "../../lib/styles.js";
 import { Chart, swatch } from "./chart.js";
 import { comparison, isComparison } from "./comparison.js";
 import { bucketFigure, colourOf, lineFigure, MAX_LINES } from "./figures.js";
@@ -17,10 +19,7 @@ import { amount } from "./scale.js";
 const FIRST_IN_LEGEND = 12;
 
 // The style sheet comes with this code, and the chart needs it to measure itself.
-await new Promise((resolve) => {
-  const href = new URL("view.css", import.meta.url).href;
-  document.head.append(element("link", { rel: "stylesheet", href, load: resolve, error: resolve }));
-});
+await loadStyles("search/series/view.css");
 
 /**
  * @param {HTMLElement} place
@@ -34,7 +33,7 @@ export function drawSeries(place, answer, zoom) {
     "p",
     { class: "soft", role: "status" },
     estimate,
-    lacking ? element("span", { class: "error" }, lacking) : "Complete.",
+    lacking ? element("span", { class: "error" }, prose(lacking)) : null,
     fromArchives(answer.receipt),
   );
   if (!answer.series.some(({ samples }) => samples.length > 0)) {
@@ -50,6 +49,7 @@ export function drawSeries(place, answer, zoom) {
     const view = new View(answer, zoom);
     fill(place, element("h2", {}, view.title), state, ...view.nodes());
     view.draw();
+    markReleases([view.chart.plot], view.chart);
   }
 }
 

@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { DESKTOP, PHONE } from "./support/browser.js";
+import { DESKTOP, PHONE } from "../support/browser.js";
 import {
   heartbeat,
   history,
@@ -12,9 +12,9 @@ import {
   productPage,
   REVIEWS,
   spansOf,
-} from "./support/flask_shop.js";
-import { listed, traces, withQuery } from "./support/search_page.js";
-import { setStage } from "./support/stage.js";
+} from "../support/flask_shop.js";
+import { listed, traces, withQuery } from "../support/search_page.js";
+import { setStage } from "../support/stage.js";
 
 const TABLE = "sqlite3.OperationalError: no such table: product_reviews";
 const JOB = "ValueError: user … has no email address for the receipt of order …";
@@ -53,7 +53,7 @@ test("the first page names a missing table, an exception in a job and a query in
       ],
     );
     assert.deepEqual(await entries(page, "Repeated calls"), [
-      `30 × ${ITEMS} by orders for GET /account/<int:user>/orders · 117 ms of 133 ms · in 4 of 4 read`,
+      `30 × ${ITEMS} by orders for GET /account/<int:user>/orders · 117 ms of 133 ms · in 4 of 4 traces examined`,
     ]);
     const loop = await page.getByRole("button", { name: ITEMS }).boundingBox();
     assert.ok(loop.y + loop.height < (await traces(page).first().boundingBox()).y);
@@ -81,6 +81,7 @@ test("each cause leads to its traces, also from a search for another service", (
     const causes = { [TABLE]: 20, [JOB]: 8, "HTTP 404": 3, [ITEMS]: 12, "GET /products": 23 };
     for (const [name, count] of Object.entries(causes)) {
       await page.goto(withQuery('{ resource.service.name = "storefront" }'));
+      await page.getByRole("button", { name: "+2 more" }).click();
       await page.getByRole("button", { name }).click();
       await listed(page, count);
     }

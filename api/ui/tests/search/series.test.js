@@ -2,10 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { violations } from "./support/accessibility.js";
-import { MARKUP } from "./support/hostile_trace.js";
-import { editor, traces, withQuery } from "./support/search_page.js";
-import { setStage } from "./support/stage.js";
+import { violations } from "../support/accessibility.js";
+import { MARKUP } from "../support/hostile_trace.js";
+import { editor, traces, withQuery } from "../support/search_page.js";
+import { setStage } from "../support/stage.js";
 
 const MINUTE_MS = 60_000;
 const START_MS = (Math.floor(Date.now() / MINUTE_MS) - 10) * MINUTE_MS;

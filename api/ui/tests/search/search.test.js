@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
-import { newTraceId } from "./support/otlp.js";
-import { box, listed, traces, withQuery } from "./support/search_page.js";
-import { setStage } from "./support/stage.js";
-import { checkout, clockAhead, FAILED_SPAN } from "./support/traces.js";
+import { newTraceId } from "../support/otlp.js";
+import { editor, listed, traces, withQuery } from "../support/search_page.js";
+import { setStage } from "../support/stage.js";
+import { checkout, clockAhead, FAILED_SPAN } from "../support/traces.js";
 
 const DAY_MS = 86_400_000;
 
@@ -28,7 +28,7 @@ test("a pasted id opens its trace, however a log writes it", () =>
     const log = `  trace_id="${traceId.toUpperCase()}"\n`;
     for (const pasted of [traceId, log, uuid, traceparent, `0x${traceId}`]) {
       await page.goto("/");
-      await box(page).waitFor();
+      await editor(page).waitFor();
       await page.keyboard.press("/");
       await page.keyboard.insertText(pasted);
       await page.keyboard.press("Enter");
@@ -44,8 +44,8 @@ test("a value that looks like an id stays a condition", () =>
     spans[3].attributes = { "order.id": order };
     await stage.send([...spans, ...checkout().spans]);
     await page.goto("/");
-    await box(page).fill(`order.id=${order}`);
-    await box(page).press("Enter");
+    await editor(page).fill(`order.id=${order}`);
+    await editor(page).press("Enter");
     await page.waitForURL(/order\.id/);
     await page.getByRole("heading", { name: "1 failed of 1 trace" }).waitFor();
     assert.deepEqual(await listed(page, 1), [traceId]);
@@ -55,8 +55,8 @@ test("a service that does not exist is answered with a near name", () =>
   stage.withPage(async (page) => {
     await stage.send(checkout().spans);
     await page.goto("/");
-    await box(page).fill("paymnt-service");
-    await box(page).press("Enter");
+    await editor(page).fill("paymnt-service");
+    await editor(page).press("Enter");
     await page.getByText("did you mean payment-service?").waitFor();
   }));
 
@@ -66,7 +66,9 @@ test("times in an address are read as people type them", () =>
     await stage.send(spans);
     await page.goto("/?from=15m+ago&selected=all");
     await traces(page).first().waitFor();
-    const paths = await traces(page).evaluateAll((links) => links.map((link) => link.pathname));
+    const paths = await traces(page)
+      .locator(".start a")
+      .evaluateAll((links) => links.map((link) => link.pathname));
     assert.ok(paths.some((path) => path.endsWith(traceId)));
   }));
 
@@ -89,8 +91,8 @@ test("a copied link shows the same list in a new browser, later too", () =>
 
       await page.goto("/");
       await traces(page).first().waitFor();
-      await box(page).fill(`service=${service}`);
-      await box(page).press("Enter");
+      await editor(page).fill(`service=${service}`);
+      await editor(page).press("Enter");
       await page.waitForURL(/q=/);
       await page.getByRole("heading", { name: "2 failed of 2 traces" }).waitFor();
       const before = await listed(page, 2);
@@ -147,6 +149,6 @@ test("a search that runs out of time goes on by itself, and ends complete", () =
       return route.fulfill({ json });
     });
     await page.goto(withQuery(`{ trace:id = "${ids[0]}" || trace:id = "${ids[1]}" }`));
-    await page.getByText(/^Complete\./).waitFor();
+    await page.getByText("There are no more results.").waitFor();
     assert.deepEqual((await listed(page, 2)).sort(), ids.sort());
   }));

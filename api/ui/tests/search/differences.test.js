@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { queryLike, traces } from "./support/search_page.js";
-import { setStage } from "./support/stage.js";
-import { checkout, paidCheckout } from "./support/traces.js";
+import { queryLike, traces } from "../support/search_page.js";
+import { setStage } from "../support/stage.js";
+import { checkout, paidCheckout } from "../support/traces.js";
 
 const FAILED = 10;
 const PAID = 40;

@@ -2,11 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { violations } from "./support/accessibility.js";
-import { hostileTrace, MARKUP } from "./support/hostile_trace.js";
-import { box, editor, listed, queryLike, traces, withQuery } from "./support/search_page.js";
-import { setStage } from "./support/stage.js";
-import { checkout, FAILED_SPAN, FAILURE, paidCheckout } from "./support/traces.js";
+import { violations } from "../support/accessibility.js";
+import { hostileTrace, MARKUP } from "../support/hostile_trace.js";
+import { editor, listed, queryLike, traces, withQuery } from "../support/search_page.js";
+import { setStage } from "../support/stage.js";
+import { checkout, FAILED_SPAN, FAILURE, paidCheckout } from "../support/traces.js";
 
 const ADDRESS = "https://shop.example/pay?cart=7";
 const [failed, paid, hostile] = [checkout(), paidCheckout(), hostileTrace()];
@@ -35,27 +35,23 @@ test("an address with parameters is shown as TraceQL, and back and forward retur
     assert.deepEqual(await listed(page, 1), [paid.traceId]);
   }));
 
-test("the box and the form need no TraceQL, and each narrows the search", () =>
+test("the box needs no TraceQL, and words after a query narrow it", () =>
   stage.withPage(async (page) => {
     await page.goto("/limits");
-    await box(page).fill("shop.items>=3");
-    await box(page).press("Enter");
+    await editor(page).fill("shop.items>=3");
+    await editor(page).press("Enter");
     await page.getByRole("button", { name: "All", exact: true }).click();
     await listed(page, 2);
 
-    await box(page).fill(ADDRESS);
-    await box(page).press("Enter");
+    await editor(page).fill(`${await editor(page).inputValue()} ${ADDRESS}`);
+    await editor(page).press("Enter");
     await queryLike(page, /shop\.items >= 3.*cart=7|cart=7.*shop\.items >= 3/);
     assert.deepEqual(await listed(page, 1), [paid.traceId]);
 
     await page.getByRole("button", { name: "Clear" }).click();
     await listed(page, 3);
-    await page.getByRole("button", { name: "+ condition" }).click();
-    await page.getByLabel("Kind of condition").selectOption("attribute");
-    await page.getByLabel("Attribute", { exact: true }).fill("shop.items");
-    await page.getByLabel("Comparison").selectOption("<");
-    await page.getByLabel("Value", { exact: true }).fill("5");
-    await page.getByRole("button", { name: "Add" }).click();
+    await editor(page).fill("shop.items<5");
+    await editor(page).press("Enter");
     await queryLike(page, /shop\.items < 5/);
     assert.deepEqual(await listed(page, 1), [failed.traceId]);
   }));
@@ -126,11 +122,11 @@ test("matching spans show their groups and fields, and open the trace there", ()
     assert.deepEqual(await listed(page, 1), [failed.traceId]);
     const list = page.getByRole("region", { name: "Traces" });
     assert.match(await list.innerText(), /kind\)? server\s+count\(\) 3/);
-    await list.getByRole("link", { name: `statusMessage ${FAILURE}` }).click();
+    await list.getByText(`statusMessage ${FAILURE}`).click();
     await page.getByRole("row", { selected: true }).getByText(FAILED_SPAN).waitFor();
 
     await page.goto(withQuery('{ name =~ "<img.*" } | by(name) | select(span.url.full)'));
-    await list.getByRole("link", { name: `span.url.full ${MARKUP}` }).waitFor();
+    await list.getByRole("cell", { name: `span.url.full ${MARKUP}` }).waitFor();
     assert.equal(await page.locator("main :is(img, script)").count(), 0);
   }));
 

@@ -1,6 +1,6 @@
 import { test } from "node:test";
-import { setStage } from "./support/stage.js";
-import { checkout, paidCheckout } from "./support/traces.js";
+import { setStage } from "../support/stage.js";
+import { checkout, paidCheckout } from "../support/traces.js";
 
 /** Failed traces are kept at once; all others stay open during the test. */
 const SLOW_DECISIONS = `
@@ -15,7 +15,7 @@ const stage = setStage({ policy: SLOW_DECISIONS });
 
 test("live traces are those that are decided, where many come", () =>
   stage.withPage(async (page) => {
-    const traces = page.getByRole("region", { name: "Traces" }).getByRole("link");
+    const traces = page.getByRole("region", { name: "Traces" }).getByRole("row");
     await stage.send(checkout({ agoMs: 30_000 }).spans);
     await page.goto("/?live=1");
     await traces.filter({ hasText: "kept by errors" }).waitFor();

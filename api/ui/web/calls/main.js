@@ -1,0 +1,38 @@
+// The page of the statements and outside calls of all services, or of one.
+
+import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
+import { parameters } from "../lib/address.js";
+import { byId, element, fill } from "../lib/dom.js";
+import { serviceLink } from "../lib/links.js";
+import { basis, callTables } from "./tables.js";
+
+const service = parameters().get("service");
+let drawTables = () => {};
+
+/** @param {import("../counts/page.js").Reading} reading */
+async function draw(reading) {
+  /** @type {import("../explain/types.js").Explanation} */
+  const {
+    calls = [],
+    period,
+    isCut,
+  } = await reading.ask("/v1/explain", { service, calls: "true" });
+  drawTables = () => {
+    const rows = calls.filter((one) =>
+      passesFilter(`${one.service} ${one.operation} ${one.peer}${one.text}`),
+    );
+    const none = element(
+      "section",
+      {},
+      calls.length > 0
+        ? "No call matches the filter."
+        : "No trace of this time range calls a database, an outside host or a language model.",
+    );
+    fill(byId("content"), ...(rows.length > 0 ? callTables(rows, period) : [none]));
+  };
+  drawTables();
+  return `${basis(period)} “Before” is the equally long time before this range.${isCut ? " There may be more calls than are listed." : ""}`;
+}
+
+if (service) byId("title").append(" of ", serviceLink(service));
+new CountsPage(draw).start([startFilter(() => drawTables())]);

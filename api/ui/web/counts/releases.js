@@ -1,0 +1,71 @@
+// Marks on charts for the times at which services got new versions.
+
+import { address, scope } from "../lib/address.js";
+import { ask } from "../lib/api.js";
+import { element, foreign, oneLine } from "../lib/dom.js";
+
+const MINUTE_MS = 60_000;
+/** The steps of the chart's range. As many before it show which versions are old. */
+const STEPS = 60;
+/** A version is new if, at its rate, it would have had so many calls before. A rare one may just have had none. */
+const MISSED_CALLS = 5;
+/** Only the latest marks have room for a name. */
+const NAMED = 3;
+
+/**
+ * A chart stands without its marks, so a failure only leaves them out.
+ * @param {HTMLElement[]} plots
+ * @param {{ from: number, to: number }} range of their time axes
+ * @param {string} [service]
+ */
+export async function markReleases(plots, { from, to }, service) {
+  const layers = plots.map((plot) => {
+    plot.querySelector(".releases")?.remove();
+    return plot.appendChild(element("div", { class: "releases" }));
+  });
+  const minutes = Math.ceil((to - from) / STEPS / MINUTE_MS);
+  const [start, end] = [Math.max(0, 2 * from - to), to].map((at) => new Date(at).toISOString());
+  const step = minutes > 10 ? `${Math.ceil(minutes / 60)}h` : `${minutes}m`;
+  const asked = {
+    ...scope(),
+    service,
+    from: start,
+    to: end,
+    step,
+    by: "version",
+    kind: "entry",
+    limit: "500",
+  };
+  const releases = await ask(address("/v1/services/statistics", asked)).then(releasesOf, () => []);
+  for (const [at, { time, one }] of releases.entries()) {
+    const [share, text] = [(time - from) / (to - from), oneLine(`${one.service} ${one.version}`)];
+    for (const layer of share >= 0 && share < 1 ? layers : []) {
+      const name = element(
+        "span",
+        { class: at < NAMED ? "version" : "unseen" },
+        "new: ",
+        foreign(text),
+      );
+      const mark = element("div", { class: share > 0.5 ? "release late" : "release" }, name);
+      Object.assign(mark.style, { left: `${100 * share}%`, paddingTop: `${14 * (at % NAMED)}px` });
+      layer.append(mark);
+    }
+  }
+}
+
+/**
+ * The new versions, each with the start of its first step. The latest comes first.
+ * @param {import("./types.js").Statistics} counts
+ */
+function releasesOf({ series, stepMs = 0, receipt }) {
+  const first = (/** @type {(typeof series)[number]} */ { steps }) =>
+    steps?.calls.findIndex(Boolean) ?? 0;
+  const fresh = series.filter((one) => {
+    const without =
+      first(one) - Math.min(...series.filter(({ service }) => service === one.service).map(first));
+    const rate = one.calls / ((one.steps?.calls.length ?? 1) - first(one));
+    return one.version && one.version !== "(other)" && (without - 1) * rate >= MISSED_CALLS;
+  });
+  const timed = fresh.map((one) => ({ one, time: Date.parse(receipt.from) + first(one) * stepMs }));
+  return timed.sort((a, b) => b.time - a.time);
+}

@@ -1,0 +1,63 @@
+// Counts the spans of a query by the values of an attribute.
+
+import { address, scope } from "../lib/address.js";
+import { ask } from "../lib/api.js";
+
+/** @typedef {{ q: string, key: string, range: URLSearchParams, signal: AbortSignal }} Question */
+/** @typedef {{ value: unknown, calls: number, errors: number, seconds: Record<string, number> }} Group */
+
+/** @param {Question} question */
+export async function countGroups({ q, key, range, signal }) {
+  const field = /^[a-z][\w.]*$/i.test(key) ? `.${key}` : `.${JSON.stringify(key)}`;
+  /** @type {(query: string) => Promise<import("../lib/types.js").SeriesAnswer>} */
+  const instant = (query) => {
+    const asked = {
+      ...Object.fromEntries(range),
+      ...scope(),
+      q: query,
+      instant: "true",
+      exemplars: "0",
+    };
+    return ask(address("/v1/query/series", asked), { signal });
+  };
+  const count = () => instant(`${spans} | count_over_time() by (${field}, status)`);
+  // Every span of a process has the attributes of its resource, so only its requests count.
+  const carriers = `{ span${field} != nil || resource${field} != nil && (kind = server || kind = consumer || span:parentID = "0") }`;
+  let spans = q ? `${q} | { ${field} != nil }` : carriers;
+  let counts = await count();
+  // A customer is often named only on the first span of a trace.
+  const isElsewhere = q !== "" && counts.series.length === 0;
+  if (isElsewhere) {
+    spans = `(${carriers} && (${q})) | ${carriers}`;
+    counts = await count();
+  }
+  const answers = [counts];
+  /** @type {Map<string, Group>} */
+  const groups = new Map();
+  for (const {
+    labels: { status, ...rest },
+    samples,
+  } of counts.series) {
+    const [[value], calls] = [Object.values(rest), samples.at(0)?.value ?? 0];
+    const group = groups.get(JSON.stringify(value)) ?? { value, calls: 0, errors: 0, seconds: {} };
+    groups.set(JSON.stringify(value), group);
+    group.calls += calls;
+    if (status === "error") group.errors += calls;
+  }
+  // The quantiles of TraceQL have buckets that double, which would hide a difference of a half.
+  for (const measure of ["avg", "max"]) {
+    const answer = await instant(`${spans} | ${measure}_over_time(duration) by (${field})`);
+    answers.push(answer);
+    for (const { labels, samples } of answer.series) {
+      const group = groups.get(JSON.stringify(Object.values(labels)[0]));
+      if (group && samples.length > 0) group.seconds[measure] = samples[0].value;
+    }
+  }
+  return {
+    groups: [...groups.values()].filter(({ calls }) => calls > 0),
+    spans,
+    field,
+    isElsewhere,
+    answers,
+  };
+}

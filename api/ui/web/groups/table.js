@@ -1,0 +1,99 @@
+// The table of "Group by": calls, errors and durations for each value of an attribute.
+
+import { errorShare, errorsOf } from "../counts/columns.js";
+import { byName, nameOf } from "../counts/names.js";
+import { sortedTable } from "../counts/table.js";
+import { address } from "../lib/address.js";
+import { message } from "../lib/api.js";
+import { element, fill, foreign, oneLine, prose } from "../lib/dom.js";
+import { count, sentence, valueText } from "../lib/format.js";
+import { missing } from "../lib/receipt.js";
+import { loadStyles } from "../lib/styles.js";
+import { amount } from "../search/series/scale.js";
+import { countGroups } from "./count.js";
+import { pickKey } from "./picker.js";
+
+/** @typedef {import("../counts/table.js").Column<import("./count.js").Group>} Column */
+
+await loadStyles("counts/table.css");
+
+/**
+ * @param {HTMLElement} place
+ * @param {import("./count.js").Question} question
+ * @param {(key: string | null) => void} regroup
+ */
+export async function drawGroups(place, question, regroup) {
+  if (question.signal.aborted) return;
+  const button = (/** @type {string} */ text, /** @type {() => void} */ click) =>
+    element("button", { type: "button", class: "action", click }, text);
+  const title = element("h2", {}, "Grouped by ", foreign(oneLine(question.key)));
+  const head = element(
+    "div",
+    { class: "grouping" },
+    title,
+    button("Change…", () => pickKey("Group by", regroup)),
+    button("Remove", () => regroup(null)),
+  );
+  const body = element("div", {}, "Counting…");
+  fill(place, head, body);
+  try {
+    const { groups, spans, field, isElsewhere, answers } = await countGroups(question);
+    const notes = new Set([
+      groups.length === 0
+        ? "No span of these traces has this attribute."
+        : isElsewhere &&
+          "Other spans of the same traces have this attribute, so the figures are theirs.",
+      answers[0].isEstimate && "The figures are estimates from a sample of the spans.",
+      ...answers.map(({ receipt }) => missing(receipt)),
+    ]);
+    const href = address("/", { q: `${spans} | avg_over_time(duration) by (${field})` });
+    head.append(element("a", { href }, "Chart of the means"));
+    const search = (/** @type {unknown} */ value) =>
+      address("/", {
+        q: `${spans} | { ${field} = ${JSON.stringify([value].flat()[0])} }`,
+        baseline: question.q,
+        selected: "all",
+      });
+    const table =
+      groups.length > 0 ? sortedTable("Groups", columns(search), groups, "groups") : null;
+    fill(
+      body,
+      table,
+      ...[...notes].map((text) => (text ? element("p", { class: "soft" }, prose(text)) : null)),
+    );
+  } catch (error) {
+    if (!question.signal.aborted)
+      fill(body, element("p", { class: "error" }, prose(sentence(message(error)))));
+  }
+}
+
+/**
+ * @param {(value: unknown) => string} search
+ * @returns {Column[]}
+ */
+function columns(search) {
+  /** @type {(title: string, measure: string) => Column} */
+  const duration = (title, measure) => ({
+    key: title,
+    title,
+    value: ({ seconds }) => seconds[measure] ?? 0,
+    cell: ({ seconds }) => amount(seconds[measure] ?? Number.NaN, "seconds"),
+  });
+  return [
+    {
+      key: "value",
+      title: "Value",
+      order: (a, b) => byName(valueText(a.value), valueText(b.value)),
+      cell: ({ value }) => nameOf(valueText(value), search(value)),
+    },
+    {
+      key: "calls",
+      title: "Spans",
+      value: ({ calls }) => calls,
+      cell: ({ calls }) => count(calls),
+    },
+    { key: "errors", title: "Errors", value: errorShare, cell: errorsOf },
+    duration("Mean", "avg"),
+    duration("Slowest", "max"),
+  ];
+}

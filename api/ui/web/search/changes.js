@@ -1,0 +1,77 @@
+// The first thing on the first page: what has changed in its time range, or that nothing did.
+
+import { causeItems } from "../explain/causes.js";
+import { address } from "../lib/address.js";
+import { ask, message } from "../lib/api.js";
+import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
+import { dayAndTime, dayOf, sentence, ZONE } from "../lib/format.js";
+import { missing } from "../lib/receipt.js";
+
+export class Changes {
+  constructor() {
+    this.place = byId("changes");
+    /** The range and the scope that are shown or were asked for. Another selection needs no other answer. */
+    this.asked = "";
+    this.running = new AbortController();
+  }
+
+  /**
+   * Takes its room before any answer, so that nothing below it moves.
+   * @param {URLSearchParams | null} range `null` hides it
+   */
+  prepare(range) {
+    this.place.hidden = !range;
+    if (String(range) === this.asked) return;
+    this.running.abort();
+    this.asked = "";
+    fill(this.place, element("h2", { class: "soft" }, "Looking for what has changed…"));
+  }
+
+  /** @param {URLSearchParams} range */
+  async load(range) {
+    if (this.place.hidden || this.asked) return;
+    this.asked = String(range);
+    this.running = new AbortController();
+    const { signal } = this.running;
+    const path = address("/v1/explain", { ...Object.fromEntries(range), findOnset: "true" });
+    const parts = await ask(path, { signal }).then(described, (error) => [
+      element("h2", {}, "The search for changes has failed."),
+      element("p", { class: "error" }, prose(sentence(message(error)))),
+    ]);
+    if (!signal.aborted) fill(this.place, ...parts);
+  }
+}
+
+/** @param {import("../explain/types.js").Explanation} answer */
+function described(answer) {
+  const { period, baseline, verdict } = answer;
+  const [now, before] = [period, baseline].map(
+    ({ from, to }) => `${minute(from)} to ${minute(to)}`,
+  );
+  const times = {
+    from: period.from,
+    to: period.to,
+    baselineFrom: baseline.from,
+    baselineTo: baseline.to,
+  };
+  const details = element("a", { href: address("/explain", times) }, "Details");
+  const title = answer.isOnset ? `This began at about ${minute(period.from)}. ` : "";
+  const doubts = verdict === "too_few_traces" ? answer.hints.map(sentence) : [];
+  return [
+    element(
+      "div",
+      { class: "head" },
+      element("h2", {}, foreign(oneLine(answer.summary))),
+      element("p", { class: "soft" }, `${title}Compared ${now} with ${before} ${ZONE}. `, details),
+    ),
+    element("ol", { class: "causes" }, ...causeItems(answer)),
+    ...[missing(answer.receipt), ...doubts].map(
+      (text) => text && element("p", { class: "soft" }, prose(text)),
+    ),
+  ];
+}
+
+/** @param {string} instant */
+function minute(instant) {
+  return dayAndTime(instant).slice(dayOf(instant) === dayOf(Date.now()) ? 11 : 5, 16);
+}
