@@ -95,6 +95,8 @@ fn the_command_answers_the_questions_of_the_manual() {
     assert!(found.contains("POST /api/v1/checkout"), "{found}");
     let (_, told) = succeeds(&mut query(&["statistics", "--service", "api-gatway"]));
     assert!(told.contains("did you mean api-gateway?"), "{told}");
+    let (_, told) = succeeds(&mut query(&["stats"]));
+    assert!(told.contains("`spandrel query statistics`"), "{told}");
     let told = fails(&mut query(&["serach", "--service", "cart"]));
     assert!(
         told.contains("did you mean `spandrel query search`?"),

@@ -3,7 +3,7 @@
 //!
 //! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services, the map
 //! and the doctor, and `time/` the time axis of traces and flows. All are plain modules without a framework, and there
-//! is no build step, except that scripts are served without their comment lines.
+//! is no build step, except that scripts are served without comment lines and indentation.
 //! Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
 //!
 //! May depend on: nothing. Must never: know of requests, of the API's answers or of spans.
@@ -124,10 +124,10 @@ mod disk {
     }
 
     #[test]
-    fn scripts_lose_only_lines_of_comments() {
-        let code = "/** @type {A} */ (a).b();\nc(\"//\");\nd(`\n// text\n`);\n";
-        let source = format!("// A `.\n/**\n * B.\n */\n  /** C. */\n{code}").into_bytes();
-        assert_eq!(served("a.css", source.clone()), source);
+    fn scripts_lose_only_comments_and_indentation() {
+        let code = "/** @type {A} */ (a).b();\nc(\"//\");\nd(`\n  // text\n`);\n";
+        let source = format!("// A `.\n/**\n * B.\n */\n  /** C. */\n  {code}").into_bytes();
+        assert_eq!(served("a.svg", source.clone()), source);
         assert_eq!(
             served("a.js", source),
             format!("\n\n\n\n\n{code}").as_bytes()

@@ -42,10 +42,10 @@ fn content_type(path: &str) -> Option<&'static str> {
     }
 }
 
-/// The bytes of a file as they are served. In scripts, lines with nothing but a comment are emptied: they hold the
-/// types, which no browser needs. All other lines keep their numbers and their text.
+/// The bytes of a file as they are served. In scripts and style sheets, lines with nothing but a comment are emptied:
+/// they hold the types, which no browser needs. All other lines keep their numbers, and lose their indentation.
 fn served(path: &str, source: Vec<u8>) -> Vec<u8> {
-    if !path.ends_with(".js") {
+    if path.ends_with(".svg") {
         return source;
     }
     let mut script = String::new();
@@ -62,7 +62,7 @@ fn served(path: &str, source: Vec<u8>) -> Vec<u8> {
         } else if text.starts_with("//") {
             ""
         } else {
-            line
+            text
         };
         // A string may span lines from here on. Only a parser could find its end, so the rest of the file stays whole.
         is_in_template |= code.matches('`').count() % 2 == 1;

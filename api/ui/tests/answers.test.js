@@ -19,11 +19,8 @@ const KEEP_ALL = "policies: [{name: all, type: always_sample}]";
 /** The path of each request, the file and the name of its response type, and the body of a POST. */
 const ANSWERS = [
   [`/v1/traces/${traceId}/spans?span=${spans[0].spanId}`, "lib/types.js", "SpansAnswer"],
-  ["/v1/sampling/outcomes", "sampling/outcomes.js", "Outcomes"],
   ["/v1/sampling/try", "sampling/result.js", "DryRun", { yaml: KEEP_ALL }],
   ["/v1/admin/policy", "sampling/apply.js", "Policy"],
-  ["/v1/cost", "sampling/cost.js", "Cost"],
-  ["/v1/cost?by=key", "sampling/cost.js", "Cost"],
   ["/v1/session", "lib/session.js", "Session"],
   ["/v1/tenant", "limits/main.js", "Tenant"],
   ["/v1/cluster", "cluster/health.js", "Cluster"],

@@ -1,4 +1,5 @@
 // Measures when pages paint and when they are usable: medians over new browser profiles, against a release build.
+// With the address of a first page as its argument, it measures only that.
 
 import { startBrowser, withPage } from "./support/browser.js";
 import { largeTrace } from "./support/large_trace.js";
@@ -18,7 +19,7 @@ async function measure(browser, name, url, selector) {
     await withPage(browser, async (page) => {
       const began = performance.now();
       await page.goto(url, { waitUntil: "commit" });
-      await page.locator(selector).first().waitFor();
+      await page.waitForFunction((it) => document.querySelector(it), selector);
       ready.push(performance.now() - began);
       const painted = () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime;
       await waitFor("the first paint", () => page.evaluate(painted));
@@ -30,6 +31,18 @@ async function measure(browser, name, url, selector) {
 }
 
 const browser = await startBrowser();
+if (process.argv[2]) {
+  const parts = {
+    results: "#list a",
+    "heat map": "#times span",
+    differences: "#differences p",
+    changes: "#changes a",
+  };
+  for (const [name, selector] of Object.entries(parts))
+    await measure(browser, name, process.argv[2], selector);
+  await browser.close();
+  process.exit();
+}
 const program = await startProgram({ demo: true });
 try {
   const traces = [10_000, 100_000].map(largeTrace);

@@ -15,13 +15,17 @@ import { setStage } from "./support/stage.js";
 import { checkout, clockAhead, lateJob, linkedFlow, unlinkedConsumer } from "./support/traces.js";
 
 const WEB = fileURLToPath(new URL("../web/", import.meta.url));
-/** The gzipped bytes that each page may load. No page gets more than 50,000, and 18,000 for the code of charts. */
+/** The gzipped bytes that each page may load. No page gets more than 50,000, and 18,000 for the code of charts or groups. */
 const MAX_BYTES = {
   search: 44_000,
   spans: 44_000,
   series: 60_000,
   trace: 45_900,
   queue: 45_900,
+  model: 49_000,
+  groups: 60_000,
+  operation: 48_500,
+  calls: 34_500,
   flow: 30_500,
   compare: 21_500,
   services: 34_500,
@@ -142,6 +146,7 @@ test("what a page loads is small, and every file counts for a page", (t) =>
     const paths = entries
       .filter((entry) => entry.isFile())
       .map((file) => relative(WEB, join(file.path, file.name)));
+    const large = [];
     const uncounted = new Set(paths.filter((path) => !NOT_LOADED.test(path)));
     for (const name of Object.keys(PAGES)) {
       const files = [];
@@ -155,8 +160,10 @@ test("what a page loads is small, and every file counts for a page", (t) =>
       page.off("response", note);
       const bytes = gzippedBytes(await Promise.all(files));
       t.diagnostic(`${name}: ${bytes} bytes in ${files.length} files`);
-      assert.ok(files.length > 3 && bytes <= MAX_BYTES[name], `${name} loads ${bytes} bytes`);
+      assert.ok(files.length > 3, name);
+      if (!(bytes <= MAX_BYTES[name])) large.push(`${name} loads ${bytes} bytes`);
     }
+    assert.deepEqual(large, []);
     assert.deepEqual([...uncounted], []);
   }, NOT_FOUND));
 

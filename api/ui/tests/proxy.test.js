@@ -8,7 +8,7 @@ import { DESKTOP, PHONE } from "./support/browser.js";
 import { NGINX, startNginx } from "./support/nginx.js";
 import { newTraceId, request } from "./support/otlp.js";
 import { freePorts } from "./support/program.js";
-import { editor, manage } from "./support/search_page.js";
+import { editor, manage, openTrace, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, paidCheckout } from "./support/traces.js";
 import { setUpTwoTeams } from "./support/two_teams.js";
@@ -117,7 +117,7 @@ describe("two teams behind nginx", { skip }, () => {
       assert.deepEqual([cookie.path, cookie.secure], ["/traces", true]);
       await assertOfShop(page, page.getByRole("link", { name: /POST \/checkout/ }));
       assert.ok((await copiedLink(page)).startsWith(`${proxy.url}/?`));
-      await follow(/POST \/checkout/);
+      await openTrace(traces(page));
       await assertOfShop(page, page.getByRole("heading", { name: "Resource" }));
       const download = page.waitForEvent("download");
       await page.getByRole("button", { name: "JSON" }).click();
@@ -177,7 +177,10 @@ describe("two teams behind nginx", { skip }, () => {
       await page.waitForURL(/tenant=billing/);
       await page.goto(`${proxy.url}/?tenant=shop`);
       await page.getByLabel("Tenant").selectOption("billing");
-      await page.getByRole("link", { name: /eu\/invoices/ }).waitFor();
+      await page
+        .getByRole("link", { name: /eu\/invoices/ })
+        .first()
+        .waitFor();
       await manage(page, "Limits");
       await page.getByRole("row", { name: /^spans_per_second 5,000/ }).waitFor();
       await page.getByText("No span was refused").waitFor();

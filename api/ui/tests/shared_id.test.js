@@ -5,6 +5,7 @@ import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { BINARY } from "./support/program.js";
+import { openTrace, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { sharedId, spanId } from "./support/traces.js";
 import { waitFor } from "./support/wait.js";
@@ -88,7 +89,7 @@ test("a row shows its own span, not the other one with its id", () =>
 
     // The list links to the failed span, which is the server.
     await page.goto("/");
-    await page.getByRole("link", { name: /GET \/items/ }).click();
+    await openTrace(traces(page).filter({ hasText: "GET /items" }));
     await selected.getByText("GET /items").waitFor();
     await details.getByText("stale").waitFor();
 

@@ -2,7 +2,7 @@
 
 import { address } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
-import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, counted, sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
@@ -77,7 +77,7 @@ async function load() {
   try {
     draw(await ask(address("/v1/tenant")));
   } catch (error) {
-    fill(byId("summary"), element("span", { class: "error" }, sentence(message(error))));
+    fill(byId("summary"), element("span", { class: "error" }, prose(sentence(message(error)))));
   }
 }
 
@@ -119,7 +119,7 @@ function lossItem({ kind, cause, spans, services, advice }) {
     {},
     element("p", {}, element("b", {}, counted(Number(spans), "span")), " ", ...reason),
     element("p", {}, ...named, others > 0 ? ` and ${count(others)} more` : null),
-    element("p", { class: "soft" }, foreign(oneLine(sentence(advice)))),
+    element("p", { class: "soft" }, prose(sentence(advice))),
   );
 }
 

@@ -4,7 +4,7 @@
 import { ROOT } from "../lib/address.js";
 import { message, Refusal, request } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
-import { element } from "../lib/dom.js";
+import { element, prose } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { session } from "../lib/session.js";
 
@@ -44,7 +44,7 @@ export async function askToApply(body, remark, page) {
       page.applied(policy);
     } catch (error) {
       if (isAboutToken(error) && dialog?.open) {
-        refusal.textContent = sentence(message(error));
+        refusal.replaceChildren(prose(sentence(message(error))));
         button.disabled = false;
         field.focus();
       } else {

@@ -2,23 +2,14 @@
 
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort } from "../lib/api.js";
-import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, inputById, offer, oneLine, prose } from "../lib/dom.js";
 import { count, percent, sentence, size, valueText } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 import { failure, table } from "./table.js";
 
-/** @typedef {{ keptSpans: number, keptBytes: number, diskBytes: number, share: number }} Amount */
-
-/**
- * @typedef {object} Cost
- * @property {string} by
- * @property {(Amount & { value: import("../lib/types.js").Value })[]} rows
- * @property {Amount} [other] the sum of the rows that are not listed
- * @property {Amount} total
- * @property {string} [dropRule]
- * @property {string[]} hints
- * @property {import("../lib/types.js").Receipt} receipt
- */
+/** @typedef {import("../lib/types.js").Schemas} Schemas */
+/** @typedef {Schemas["CostAmount"]} Amount */
+/** @typedef {Schemas["CostResponse"]} Cost */
 
 /** The first of each list is the default. */
 const FIELDS = ["resource.service.name", "name", "kind", "status", "span.http.route"];
@@ -69,7 +60,7 @@ async function draw(place, question, signal) {
       place,
       gap ? element("p", { class: "error" }, gap) : null,
       cost.rows.length > 0 ? costTable(cost) : element("p", {}, "Nothing was found in this time."),
-      ...cost.hints.map((hint) => element("p", { class: "soft" }, oneLine(sentence(hint)))),
+      ...cost.hints.map((hint) => element("p", { class: "soft" }, prose(sentence(hint)))),
       ...(cost.dropRule ? advice(cost.dropRule) : []),
     );
   } catch (error) {

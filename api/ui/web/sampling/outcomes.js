@@ -2,28 +2,15 @@
 
 import { address } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
-import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { about, count, sentence } from "../lib/format.js";
 import { LINKED_POLICY } from "../lib/linked.js";
 import { missing } from "../lib/receipt.js";
 import { examples, table } from "./table.js";
 
-/**
- * @typedef {object} Outcome
- * @property {string} policy
- * @property {number} traces
- * @property {number} spans
- * @property {number} [errors] traces that failed
- * @property {string[]} [examples]
- */
-
-/**
- * @typedef {object} Outcomes
- * @property {Outcome[]} policies
- * @property {{ traces: number, spans: number, byPolicy: Outcome[] }} dropped
- * @property {boolean} isEstimate
- * @property {import("../lib/types.js").Receipt} receipt
- */
+/** @typedef {import("../lib/types.js").Schemas} Schemas */
+/** @typedef {Schemas["PolicyDrops"] & Partial<Schemas["PolicyOutcome"]>} Outcome */
+/** @typedef {Schemas["OutcomesResponse"]} Outcomes */
 
 export async function drawOutcomes() {
   try {
@@ -43,7 +30,7 @@ export async function drawOutcomes() {
     fill(byId("outcomes"), table("What each policy kept", titles, rows, 3));
     byId("linked").hidden = !policies.some(({ policy }) => policy === LINKED_POLICY);
   } catch (error) {
-    fill(byId("summary"), element("span", { class: "error" }, sentence(message(error))));
+    fill(byId("summary"), element("span", { class: "error" }, prose(sentence(message(error)))));
   }
 }
 

@@ -2,7 +2,7 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, Refusal } from "../lib/api.js";
-import { byId, element, fill, inputById, offer, visible } from "../lib/dom.js";
+import { byId, element, fill, inputById, offer, prose, visible } from "../lib/dom.js";
 import { counted, sentence } from "../lib/format.js";
 import { session, tenantOf } from "../lib/session.js";
 import { askToApply } from "./apply.js";
@@ -30,7 +30,7 @@ export async function startPolicy() {
     const tenant = known ? tenantOf(known) : "";
     new PolicyPart(policy, tenant, (known?.tenants.length ?? 1) > 1).start();
   } catch (error) {
-    byId("unread").textContent = sentence(message(error));
+    byId("unread").replaceChildren(prose(sentence(message(error))));
   }
 }
 

@@ -46,7 +46,7 @@ export function result(answer, tenant) {
     tenant ? element("p", {}, "The file also applies to the other tenants: try it on each.") : null,
     ...warnings.map((text) => element("p", { class: "error" }, prose(sentence(text)))),
   ];
-  const notes = answer.notes.map((note) => element("p", { class: "soft" }, sentence(note)));
+  const notes = answer.notes.map((note) => element("p", { class: "soft" }, prose(sentence(note))));
   if (traces === 0) {
     const valid = "The file is valid, but without traces its effect is unknown.";
     return [...head, element("p", {}, valid), ...notes];

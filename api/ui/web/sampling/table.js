@@ -2,7 +2,7 @@
 
 import { address } from "../lib/address.js";
 import { message } from "../lib/api.js";
-import { element } from "../lib/dom.js";
+import { element, prose } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 
 /** @typedef {import("../lib/dom.js").Child} Child */
@@ -50,5 +50,5 @@ export function examples(ids, ...more) {
 
 /** @param {unknown} error */
 export function failure(error) {
-  return element("p", { class: "error" }, sentence(message(error)));
+  return element("p", { class: "error" }, prose(sentence(message(error))));
 }

@@ -20,6 +20,10 @@ pub(super) async fn run(args: QueryArgs) -> anyhow::Result<()> {
     if let Some(advice) = args.text.first().and_then(|word| meant_as_subcommand(word)) {
         bail!(advice);
     }
+    // Released versions search for this word, and a service may have this name.
+    if args.text == ["stats"] {
+        eprintln!("searching for the word `stats`; did you mean `spandrel query statistics`?");
+    }
     let (text, search) = (args.text.join(" "), &args.search);
     let client = connect(&search.client).await?;
     let (parameters, mut options) = (parameters(search)?, options(search));
@@ -63,7 +67,6 @@ fn meant_as_subcommand(word: &str) -> Option<String> {
     let near = distances.filter(|(distance, name)| *distance <= mistakes(name));
     let (distance, name) = near
         .min()
-        .or((word == "stats").then_some((1, "statistics")))
         .filter(|_| word.bytes().all(|byte| byte.is_ascii_lowercase()))
         .filter(|_| !ORDINARY_WORDS.contains(&word))?;
     let fault = match distance {
@@ -131,7 +134,6 @@ mod tests {
         for (word, name) in [
             ("serach", "search"),
             ("traces", "trace"),
-            ("stats", "statistics"),
             ("service", "services"),
         ] {
             let advice = meant_as_subcommand(word).unwrap();
