@@ -87,7 +87,7 @@ fn hints(answer: &CostAnswer) -> Vec<String> {
         let spans = counted(rounded(costs.spans_without_page), "span", "spans");
         let reason = match answer.receipt.cold {
             Some(_) => "which wait for their page or lie in several archives",
-            None => "which no page has yet",
+            None => "which are not compressed yet",
         };
         hints.push(format!("disk bytes leave out {spans}, {reason}"));
     }
@@ -100,7 +100,9 @@ fn hints(answer: &CostAnswer) -> Vec<String> {
             .map(|share| format!("{}; a longer timeout reads more", sample_note(share))),
     );
     if answer.is_journal_sampled {
-        hints.push("the spans that no page has yet are estimated from an even sample".to_owned());
+        hints.push(
+            "the spans that are not compressed yet are estimated from an even sample".to_owned(),
+        );
     }
     if costs.merged.spans > 0.0 {
         hints.push(format!(

@@ -66,7 +66,7 @@ pub struct DifferencesResponse {
     /// True when every selected trace that failed was read.
     #[serde(default)]
     pub failures_are_exact: bool,
-    /// The loops in traces of either side, the longest first.
+    /// The loops in traces of either side. The one whose calls take longest comes first.
     #[serde(default)]
     pub repeats: Vec<RepeatedCall>,
     /// The times and nodes that the response covers.

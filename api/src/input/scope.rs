@@ -8,6 +8,9 @@ use spandrel_model::traceql::{parse, quoted};
 use super::declared::{Kind, declare};
 use super::query::check_text;
 
+/// This value selects the services that lack the attribute.
+const NONE: &str = "(none)";
+
 declare! {
     /// Tells services of one name apart, as statistics do.
     pub(crate) struct ScopeInput {
@@ -19,18 +22,34 @@ declare! {
 }
 
 impl ScopeInput {
+    /// The parameter, the keys and the value of each part that is given.
+    fn parts(&self) -> impl Iterator<Item = (&str, &[&str], &str)> {
+        let parts: [(_, &[_], _); 2] = [
+            (
+                "environment",
+                &["deployment.environment.name", "deployment.environment"],
+                &self.environment,
+            ),
+            ("namespace", &["service.namespace"], &self.namespace),
+        ];
+        parts
+            .into_iter()
+            .filter_map(|(field, keys, value)| Some((field, keys, value.as_deref()?)))
+    }
+
     /// The conditions on a span.
     pub(crate) fn conditions(&self) -> Result<Vec<Predicate>, PortError> {
-        let keys = ["deployment.environment.name", "deployment.environment"];
-        let environment = self
-            .environment
-            .iter()
-            .map(|it| condition("environment", &keys, it));
-        let namespace = self
-            .namespace
-            .iter()
-            .map(|it| condition("namespace", &["service.namespace"], it));
-        environment.chain(namespace).collect()
+        self.parts()
+            .map(|(field, keys, value)| condition(field, keys, value))
+            .collect()
+    }
+
+    /// Whether a resource with these attributes is in the scope.
+    pub(crate) fn admits<'a>(&self, attribute: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.parts().all(|(_, keys, value)| {
+            let mut own = keys.iter().filter_map(|key| attribute(key));
+            own.find(|text| !text.is_empty()).unwrap_or(NONE) == value
+        })
     }
 
     /// The query within this scope.
@@ -49,7 +68,7 @@ fn condition(field: &str, keys: &[&str], value: &str) -> Result<Predicate, PortE
         Vec::from_iter(keys.iter().map(|key| format!("resource.{key} {test}"))).join(" || ")
     };
     let text = match value {
-        "(none)" => format!("!({})", any(r#"> """#)),
+        NONE => format!("!({})", any(r#"> """#)),
         _ => any(&format!("= {}", quoted(value))),
     };
     match parse(&format!("{{ {text} }}")) {

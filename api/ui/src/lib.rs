@@ -3,7 +3,7 @@
 //!
 //! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services, the map
 //! and the doctor, and `time/` the time axis of traces and flows. All are plain modules without a framework, and there
-//! is no build step, except that scripts are served without comment lines and indentation.
+//! is no build step, except that scripts are served without comments and indentation.
 //! Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
 //!
 //! May depend on: nothing. Must never: know of requests, of the API's answers or of spans.
@@ -125,8 +125,9 @@ mod disk {
 
     #[test]
     fn scripts_lose_only_comments_and_indentation() {
-        let code = "/** @type {A} */ (a).b();\nc(\"//\");\nd(`\n  // text\n`);\n";
-        let source = format!("// A `.\n/**\n * B.\n */\n  /** C. */\n  {code}").into_bytes();
+        let code = "(a).b();\nc(\"//\");\nd(`\n  // text\n`);\n";
+        let source = format!("// A `.\n/**\n * B.\n */\n  /** C. */\n  /** @type {{A}} */ {code}")
+            .into_bytes();
         assert_eq!(served("a.svg", source.clone()), source);
         assert_eq!(
             served("a.js", source),

@@ -43,7 +43,7 @@ fn content_type(path: &str) -> Option<&'static str> {
 }
 
 /// The bytes of a file as they are served. In scripts and style sheets, lines with nothing but a comment are emptied:
-/// they hold the types, which no browser needs. All other lines keep their numbers, and lose their indentation.
+/// they hold the types, which no browser needs. All other lines keep their numbers, and lose their indentation and casts.
 fn served(path: &str, source: Vec<u8>) -> Vec<u8> {
     if path.ends_with(".svg") {
         return source;
@@ -66,7 +66,15 @@ fn served(path: &str, source: Vec<u8>) -> Vec<u8> {
         };
         // A string may span lines from here on. Only a parser could find its end, so the rest of the file stays whole.
         is_in_template |= code.matches('`').count() % 2 == 1;
-        script.extend([code, "\n"]);
+        let mut rest = code;
+        while !is_in_template
+            && let Some((before, cast)) = rest.split_once("/** @type ")
+            && let Some((_, after)) = cast.split_once("*/ ")
+        {
+            script.push_str(before);
+            rest = after;
+        }
+        script.extend([rest, "\n"]);
     }
     script.into_bytes()
 }

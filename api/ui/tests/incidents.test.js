@@ -71,7 +71,7 @@ incident(
   "the pod is named, also behind “slow” and by grouping",
   async (page, { service, pod }) => {
     await assertExampleShows(page, pod);
-    await page.goto("/services?tenant=slow_pod&last=5m");
+    await page.goto("/services?tenant=slow_pod&last=12m");
     await link(page, `slow traces of ${service}`).click();
     await page.getByRole("button", { name: `k8s.pod.name = ${pod}` }).waitFor();
     await link(page, "Traces").click();
@@ -79,7 +79,7 @@ incident(
     await page.getByRole("dialog").getByRole("button", { name: "k8s.pod.name" }).click();
     await page.getByRole("button", { name: "Mean" }).click();
     await link(rows(page, "Groups").filter({ hasText: service }).first(), pod).waitFor();
-    assert.equal(await page.getByLabel("Time range").inputValue(), "5m");
+    assert.equal(await page.getByLabel("Time range").inputValue(), "12m");
   },
 );
 
@@ -127,7 +127,7 @@ incident(
     const { pathname } = new URL(page.url());
     for (const range of ["15m", "2m"]) {
       await page.goto(`/services?tenant=stopped&last=${range}`);
-      const silent = rows(page, "Services").filter({ hasText: "silent" });
+      const silent = rows(page, "Services").filter({ hasText: new RegExp(`${service}.*silent`) });
       assert.equal(
         await silent.getByRole("link", { name: "span at" }).evaluate((it) => it.pathname),
         pathname,

@@ -19,6 +19,9 @@ const WEB = fileURLToPath(new URL("../web/", import.meta.url));
 const MAX_BYTES = {
   search: 44_000,
   spans: 44_000,
+  live: 46_000,
+  start: 46_000,
+  absent: 47_000,
   series: 60_000,
   trace: 45_900,
   queue: 45_900,
@@ -61,6 +64,12 @@ const PAGES = {
     withQuery("{} | rate() by (name)"),
     (page) => page.getByRole("table", { name: "Legend" }),
   ],
+  live: ["/?live=1", (page) => page.getByRole("columnheader", { name: "Decision" })],
+  start: ["/?service=nobody", (page) => page.getByRole("heading", { name: "Send the first span" })],
+  absent: [
+    `/trace/${"f".repeat(32)}`,
+    (page) => page.getByRole("heading", { name: "No such trace" }),
+  ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
   queue: [`/trace/${job.traceId}`, (page) => page.getByRole("list", { name: "Continues" })],
   model: [`/trace/${chat.traceId}`, (page) => page.getByRole("list", { name: "Conversation" })],
@@ -86,8 +95,8 @@ const PAGES = {
   login: ["/login", (page) => page.getByLabel("Token")],
   unknown: ["/no/such/page", (page) => page.getByText("Tenant")],
 };
-/** The browser reports the status of the unknown page as an error. */
-const NOT_FOUND = { expected: /status of 404 .*\/no\/such\/page\)$/ };
+/** The browser reports the status of the unknown page or trace as an error. */
+const NOT_FOUND = { expected: /status of 404 .*\/(no\/such\/page|f{32}\/outline)\)$/ };
 
 const stage = setStage({
   spans: [
@@ -104,6 +113,11 @@ const stage = setStage({
 
 async function open(page, name) {
   const [path, content] = PAGES[name];
+  // The node seems to have no traces.
+  if (name === "start")
+    await page.route(/last=30d/, (route) =>
+      route.continue({ url: `${route.request().url()}&service=nobody` }),
+    );
   await page.goto(path);
   await content(page).first().waitFor();
 }

@@ -89,13 +89,25 @@ fn verdict(
     effect: Option<String>,
     notes: &Notes,
 ) -> (&'static str, String) {
-    let (verdict, sentence) = if !causes.is_empty() {
-        let unnoticed = effect
-            .is_none()
-            .then(|| "Something has changed.".to_owned());
+    let (verdict, sentence) = if let Some(first) = causes.first() {
+        let service = record.places.services.text(first.service);
+        let unnoticed = effect.is_none().then(|| match first.silent {
+            Some(_) => format!("Spans of {service} are missing."),
+            None => format!("Something has changed in {service}."),
+        });
         ("changed", common_peer(record, causes).or(unnoticed))
     } else if !notes.has_doubt && notes.receipt.is_complete() {
         return ("unchanged", "Nothing has changed clearly.".to_owned());
+    } else if notes.has_stopped
+        || record.totals[AFTER] == 0.0
+            && record.totals[BEFORE] >= ENOUGH_TRACES
+            && notes.receipt.is_complete()
+            && !notes.is_biased
+    {
+        (
+            "too_few_traces",
+            Some("Traces have stopped arriving.".to_owned()),
+        )
     } else if doubts::sizes(record)
         .iter()
         .any(|size| *size < ENOUGH_TRACES)

@@ -116,5 +116,5 @@ impl Record {
 /// Whether an attribute of a span has the address of a process.
 fn names_host(key: &str) -> bool {
     key.split(['.', '_'])
-        .any(|word| ["host", "server"].contains(&word))
+        .any(|word| ["host", "server", "url"].contains(&word))
 }

@@ -143,7 +143,7 @@ impl Record {
         self.note_handover(&trace, planned.side);
         let in_tree = self.tree.add(self.traces.len(), &trace, &self.places);
         if let Some(calls) = &mut self.calls {
-            calls.add(self.traces.len(), &trace, &in_tree);
+            calls.add(self.traces.len(), &trace, &in_tree, &self.values);
         }
         let reasons = trace.reasons(&self.places);
         self.text_bytes += reasons

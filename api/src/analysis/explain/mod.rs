@@ -96,6 +96,8 @@ struct Notes {
     has_doubt: bool,
     /// The traces do not stand for all, so their differences mean nothing.
     is_biased: bool,
+    /// All traces end before the period does.
+    has_stopped: bool,
     is_cut: bool,
     with_dropped: [bool; 2],
     receipt: Receipt,

@@ -83,9 +83,9 @@ fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<[Range<usize>
     let ((start, end), _) = scores
         .into_iter()
         .max_by(|one, other| one.1.total_cmp(&other.1))?;
-    // A few steps may look healthy by chance.
+    // The trouble may have begun late in the step before, and a few last steps may look healthy by chance.
     Some([
-        first..start,
+        first..start - 1,
         start..if end + USUAL_STEPS > last {
             length
         } else {

@@ -74,7 +74,7 @@ impl Record {
     /// The end of the sentence of a change. It says what holds for most of the period's spans that show it.
     pub(super) fn reason(&self, change: &Change, after: &[Observation]) -> Option<String> {
         let (place, least) = match change.key {
-            (place, Measure::Failed | Measure::Outcome) => (place, 0.0),
+            (place, Measure::Failed | Measure::Outcome | Measure::Unanswered) => (place, 0.0),
             (_, Measure::Calls(child)) if change.has_risen() => (child, change.means[0].ceil()),
             _ => return None,
         };

@@ -87,11 +87,12 @@ pub(super) async fn confirmed(
                 traces: change.traces * share,
                 ..change
             });
-        } else if share >= OUTAGE_SHARE && quiet != period {
+        } else if (share >= OUTAGE_SHARE || request.finds_onset) && quiet != period {
             outage = outage.max(Some(quiet.start));
         }
     }
     if let Some(since) = outage {
+        notes.has_stopped = true;
         notes.doubt(format!(
             "all traces end at about {}: the traffic or the export has stopped",
             format_second(since)

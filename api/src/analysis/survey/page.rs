@@ -1,4 +1,4 @@
-//! Pages through the selected traces. If the store cannot evaluate the selection, its results are filtered here.
+//! Pages through the selected traces. The store cannot tell outliers, so its results are filtered here.
 
 use spandrel_model::error::PortError;
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
@@ -66,13 +66,12 @@ async fn page(
     mut outliers: Option<Outliers>,
     budget: Budget,
 ) -> Result<SearchAnswer, PortError> {
-    let narrowed = narrow(&request.filter, selector)?;
     let limit = request.limit;
     let mut request = SearchRequest {
-        filter: narrowed.filter,
+        filter: narrow(&request.filter, selector)?,
         ..request.clone()
     };
-    if !narrowed.is_exact || outliers.is_some() {
+    if outliers.is_some() {
         request.limit = limit.clamp(SELECTED_STEP_TRACES, MAX_SEARCH_LIMIT);
     }
     let mut page = SearchAnswer {

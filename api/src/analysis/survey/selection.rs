@@ -25,14 +25,6 @@ pub(crate) enum Selection {
     Within(Bounds),
 }
 
-/// A search filter that finds at least the selected traces.
-#[derive(Debug, PartialEq)]
-pub(super) struct Narrowed {
-    pub(super) filter: SearchFilter,
-    /// Whether the filter finds only selected traces, so that its results need no further check.
-    pub(super) is_exact: bool,
-}
-
 impl Taken for Option<Selection> {
     fn take(given: &mut Parameters, name: &str) -> Result<Self, PortError> {
         given
@@ -90,8 +82,8 @@ impl Selection {
     }
 }
 
-/// Expresses a selector as a search filter, as far as filters allow.
-pub(super) fn narrow(filter: &SearchFilter, selector: Selector) -> Result<Narrowed, PortError> {
+/// Expresses a selector as a search filter.
+pub(super) fn narrow(filter: &SearchFilter, selector: Selector) -> Result<SearchFilter, PortError> {
     let mut filter = filter.clone();
     let plan = SearchPlan::new(&filter);
     let failed = Test::Status(StatusCode::Error);
@@ -100,10 +92,7 @@ pub(super) fn narrow(filter: &SearchFilter, selector: Selector) -> Result<Narrow
         Selector::Failed if plan.spans.iter().any(is_failed) => {}
         Selector::Failed if !plan.is_whole || plan.span().is_some() => {
             // The failed span may be another one than the span that meets these conditions.
-            return Ok(Narrowed {
-                filter,
-                is_exact: false,
-            });
+            filter.query = filter.query.in_traces_with([failed.into()]);
         }
         Selector::Failed => {
             let services = plan.services.iter().map(|name| Test::service(name).into());
@@ -127,10 +116,7 @@ pub(super) fn narrow(filter: &SearchFilter, selector: Selector) -> Result<Narrow
             }
         }
     }
-    Ok(Narrowed {
-        filter,
-        is_exact: true,
-    })
+    Ok(filter)
 }
 
 fn invalid(message: &str) -> PortError {
@@ -198,7 +184,7 @@ mod tests {
                 selector,
             );
             narrowed.map(|narrowed| {
-                let filter = SearchPlan::new(&narrowed.filter);
+                let filter = SearchPlan::new(&narrowed);
                 let times = (filter.from.0, filter.to.0);
                 (times, filter.min_duration, filter.max_duration)
             })
@@ -216,20 +202,18 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_filtered_by_the_store_without_span_conditions() {
-        let narrow = |filter: SearchFilter| {
-            let narrowed = narrow(&filter, Selector::Failed).unwrap();
-            (narrowed.filter, narrowed.is_exact)
-        };
+    fn failures_are_filtered_by_the_store() {
+        let narrow = |filter: SearchFilter| narrow(&filter, Selector::Failed).unwrap();
         let (shop, error) = (Test::service("shop"), Test::Status(StatusCode::Error));
-        let (alone, is_exact) = narrow(SearchFilter::of(shop.clone()));
+        let alone = narrow(SearchFilter::of(shop.clone()));
         let plan = SearchPlan::new(&alone);
-        assert!(is_exact && plan.is_whole && plan.services == ["shop"]);
+        assert!(plan.is_whole && plan.services == ["shop"]);
         let of_any_service = Predicate::from(error.clone());
         assert_eq!(plan.span(), Some(&of_any_service));
         let by_operation = SearchFilter::of(Test::Operation("GET /".to_owned()));
-        assert_eq!(narrow(by_operation.clone()), (by_operation, false));
+        let both = SearchPlan::new(&narrow(by_operation));
+        assert!(both.spans.len() == 2 && both.spans.contains(&of_any_service));
         let failed = SearchFilter::of_span([shop, error]);
-        assert_eq!(narrow(failed.clone()), (failed, true));
+        assert_eq!(narrow(failed.clone()), failed);
     }
 }

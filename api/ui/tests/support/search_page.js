@@ -6,7 +6,7 @@ import { waitFor } from "./wait.js";
 /** The rows of the listed traces, without those of their matching spans. */
 export const traces = (page) => page.getByRole("table", { name: "Traces" }).locator("tr.trace");
 export const openTrace = (row) => row.first().getByRole("link").first().click();
-export const editor = (page) => page.getByRole("combobox", { name: "Query" });
+export const editor = (page) => page.getByRole("textbox", { name: "Query" });
 
 /** The address of the page with a query. */
 export const withQuery = (q, more = {}) => `/?${new URLSearchParams({ q, ...more })}`;

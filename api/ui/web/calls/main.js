@@ -12,11 +12,8 @@ let drawTables = () => {};
 /** @param {import("../counts/page.js").Reading} reading */
 async function draw(reading) {
   /** @type {import("../explain/types.js").Explanation} */
-  const {
-    calls = [],
-    period,
-    isCut,
-  } = await reading.ask("/v1/explain", { service, calls: "true" });
+  const answer = await reading.ask("/v1/explain", { service, calls: "true" });
+  const { calls = [], period, isCut } = answer;
   drawTables = () => {
     const rows = calls.filter((one) =>
       passesFilter(`${one.service} ${one.operation} ${one.peer}${one.text}`),
@@ -31,7 +28,7 @@ async function draw(reading) {
     fill(byId("content"), ...(rows.length > 0 ? callTables(rows, period) : [none]));
   };
   drawTables();
-  return `${basis(period)} “Before” is the equally long time before this range.${isCut ? " There may be more calls than are listed." : ""}`;
+  return `${basis(answer)} “Before” is the equally long time before this range.${isCut ? " There may be more calls than are listed." : ""}`;
 }
 
 if (service) byId("title").append(" of ", serviceLink(service));

@@ -35,8 +35,10 @@ export function callTables(groups, period) {
   });
 }
 
-/** @param {import("../explain/types.js").Period} period */
-export function basis({ read, traces }) {
+/** @param {import("../explain/types.js").Explanation} answer */
+export function basis({ period: { read, traces }, hints }) {
+  if (hints.some((hint) => hint.includes("no ordinary traces")))
+    return "Sampling has kept only unusual traces of some of this time, so the figures do not stand for all.";
   if (read === traces) return `The figures are those of ${counted(read, "trace")}.`;
   return `The figures are estimated from ${count(read)} of ${counted(traces, "trace")}, so a rare call may be missing.`;
 }
@@ -66,7 +68,7 @@ function columns(kind, first, { read, traces, withDropped }) {
     const slow = element(
       "a",
       { href: spanAddress(example.traceId, example.spanId, example.kind) },
-      "slow",
+      "slowest",
     );
     return element("span", { class: "traces" }, slow, all);
   };

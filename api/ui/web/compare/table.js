@@ -84,7 +84,11 @@ export class Table {
       "div",
       { class: "row head", role: "row" },
       ...titles.map((title, at) =>
-        element("div", { class: classes[at], role: "columnheader" }, title),
+        element(
+          "div",
+          { class: classes[at], role: "columnheader" },
+          title || element("span", { class: "unseen" }, "Durations as bars"),
+        ),
       ),
     );
     const rows = Array.from(shown.subarray(0, MAX_DRAWN), (row) => this.row(row));

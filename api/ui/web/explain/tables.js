@@ -54,6 +54,7 @@ export function callTree(all) {
       row,
       parents[at + 1] === at ? element("button", button) : element("span", { class: "twist" }),
       most,
+      all[0].before !== null,
     );
   });
   const fold = () => {
@@ -78,7 +79,7 @@ export function callTree(all) {
     "Calls",
     "Failed",
     "Time",
-    "Before and after",
+    all[0].before ? "Before and after" : "No earlier traces",
     "Waited for",
     "Change",
   ];
@@ -92,15 +93,16 @@ export function callTree(all) {
  * @param {Row} row
  * @param {HTMLElement} twist
  * @param {number} most milliseconds of the longest bar
+ * @param {boolean} hasBaseline
  */
-function callLine(row, twist, most) {
+function callLine(row, twist, most, hasBaseline) {
   twist.style.marginInlineStart = `${INDENT_PIXELS * Math.min(row.depth, MOST_INDENTED)}px`;
   const detail = row.statement ?? (row.peer && `(${row.peer})`);
   const name = row.isGap
     ? ["hop to ", serviceLink(row.peer ?? "")]
     : [...placeLinks(row.service, row.operation), detail && foreign(` ${oneLine(detail)}`, "soft")];
   const bars = /** @type {const} */ (["before", "after"]).map((side) => {
-    const bar = element("i", { class: side });
+    const bar = element("i", { class: side, hidden: side === "before" && !hasBaseline });
     bar.style.width = `${(100 * (row[side]?.totalMs ?? 0)) / most}%`;
     return bar;
   });

@@ -26,9 +26,9 @@ export async function countGroups({ q, key, range, signal }) {
   let spans = q ? `${q} | { ${field} != nil }` : carriers;
   let counts = await count();
   // A customer is often named only on the first span of a trace.
-  const isElsewhere = q !== "" && counts.series.length === 0;
+  const isElsewhere = (q !== "" || Object.keys(scope()).length > 0) && counts.series.length === 0;
   if (isElsewhere) {
-    spans = `(${carriers} && (${q})) | ${carriers}`;
+    spans = `(${carriers} && (${q || "{}"})) | ${carriers}`;
     counts = await count();
   }
   const answers = [counts];

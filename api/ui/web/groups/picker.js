@@ -21,7 +21,9 @@ export async function pickKey(title, take) {
   /** @type {string[]} */
   let keys = [];
   const draw = () => {
-    const typed = field.value.trim();
+    // TraceQL writes a scope before the key.
+    const text = field.value.trim();
+    const typed = keys.includes(text) ? text : text.replace(/^(span|resource)?\./, "");
     const fitting = keys.filter((key) => key.toLowerCase().includes(typed.toLowerCase()));
     // The list may lack a rare key.
     const offered =

@@ -76,7 +76,7 @@ function profile(answer) {
   if (period.read === 0)
     return [element("section", {}, "No stored trace of this time range has this operation.")];
   const changes = [
-    element("h2", {}, "What changed in its traces"),
+    element("h2", {}, "What changed, on average over this time range"),
     element("ol", { class: "causes" }, ...causeItems(answer)),
   ];
   return [
@@ -86,7 +86,7 @@ function profile(answer) {
     element(
       "p",
       { class: "note" },
-      basis(period),
+      basis(answer),
       " “Before” is the equally long time before this range.",
     ),
   ];

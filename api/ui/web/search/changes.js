@@ -4,8 +4,11 @@ import { causeItems } from "../explain/causes.js";
 import { address } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
-import { dayAndTime, dayOf, sentence, ZONE } from "../lib/format.js";
+import { counted, dayAndTime, dayOf, sentence, ZONE } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
+
+/** An incident that goes on has a period up to the end of the range. */
+const OVER_MS = 120_000;
 
 export class Changes {
   constructor() {
@@ -34,16 +37,28 @@ export class Changes {
     this.running = new AbortController();
     const { signal } = this.running;
     const path = address("/v1/explain", { ...Object.fromEntries(range), findOnset: "true" });
-    const parts = await ask(path, { signal }).then(described, (error) => [
-      element("h2", {}, "The search for changes has failed."),
-      element("p", { class: "error" }, prose(sentence(message(error)))),
-    ]);
-    if (!signal.aborted) fill(this.place, ...parts);
+    const parts = await ask(path, { signal }).then(
+      (answer) => described(answer, Date.parse(range.get("to") ?? "") || Date.now()),
+      (error) => [
+        element("h2", {}, "The search for changes has failed."),
+        element("p", { class: "error" }, prose(sentence(message(error)))),
+      ],
+    );
+    if (signal.aborted) return;
+    fill(this.place, ...parts);
+    /** @type {import("../limits/main.js").Tenant | null} */
+    const tenant = await ask(address("/v1/tenant"), { signal }).catch(() => null);
+    if (!tenant?.failedTracesOverBudget) return;
+    const text = `The daily budget has dropped ${counted(tenant.failedTracesOverBudget, "failed trace")} in the last 24 hours.`;
+    this.place.append(element("a", { class: "error", href: address("/limits") }, text));
   }
 }
 
-/** @param {import("../explain/types.js").Explanation} answer */
-function described(answer) {
+/**
+ * @param {import("../explain/types.js").Explanation} answer
+ * @param {number} end of the range
+ */
+function described(answer, end) {
   const { period, baseline, verdict } = answer;
   const [now, before] = [period, baseline].map(
     ({ from, to }) => `${minute(from)} to ${minute(to)}`,
@@ -55,17 +70,23 @@ function described(answer) {
     baselineTo: baseline.to,
   };
   const details = element("a", { href: address("/explain", times) }, "Details");
+  const isOver = answer.isOnset && Date.parse(period.to) < end - OVER_MS;
   const title = answer.isOnset ? `This began at about ${minute(period.from)}. ` : "";
   const doubts = verdict === "too_few_traces" ? answer.hints.map(sentence) : [];
   return [
     element(
       "div",
       { class: "head" },
-      element("h2", {}, foreign(oneLine(answer.summary))),
+      element(
+        "h2",
+        {},
+        isOver ? `Over since about ${minute(period.to)}: ` : null,
+        foreign(oneLine(answer.summary)),
+      ),
       element("p", { class: "soft" }, `${title}Compared ${now} with ${before} ${ZONE}. `, details),
     ),
     element("ol", { class: "causes" }, ...causeItems(answer)),
-    ...[missing(answer.receipt), ...doubts].map(
+    ...[answer.receipt.complete ? null : missing(answer.receipt), ...doubts].map(
       (text) => text && element("p", { class: "soft" }, prose(text)),
     ),
   ];

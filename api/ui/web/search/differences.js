@@ -1,7 +1,7 @@
 // The attributes that distinguish the selected traces from the others.
 
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
-import { about, count, counted, duration, percent } from "../lib/format.js";
+import { about, count, counted, duration, percent, valueText } from "../lib/format.js";
 import { serviceLink } from "../lib/links.js";
 import { missing } from "../lib/receipt.js";
 import { finding, folding } from "./findings.js";
@@ -34,12 +34,13 @@ export function drawSelection(distribution, selected, select) {
   /** @type {Record<string, string>} */
   const texts = {
     failed: `${failures} failed of ${total}`,
-    outliers: `The slowest 5 % of each operation, among ${total}`,
+    outliers: `Slow for their operation, among ${total}`,
     slow: `The slowest 5 % of ${total}, from ${duration(slowMs * 1e6)} on`,
     all: `${total} in all`,
   };
   byId("selection").textContent = texts[selected] ?? `The marked part of ${total}`;
-  fill(byId("uncounted"), prose(missing(distribution.receipt) ?? ""));
+  fill(byId("uncounted"));
+  noteGaps(distribution.receipt);
   const buttons = CHOICES.map(([value, label]) =>
     element(
       "button",
@@ -58,12 +59,12 @@ export function drawSelection(distribution, selected, select) {
 export function drawDifferences(answer, narrow, group) {
   const place = byId("differences");
   const note = element("p", { class: "soft" }, basis(answer));
-  if (!byId("uncounted").textContent) fill(byId("uncounted"), prose(missing(answer.receipt) ?? ""));
+  noteGaps(answer.receipt);
   const fewest = Math.min(answer.selected.read, answer.others.read);
   if (answer.attributes.length === 0 || fewest < LEAST_TRACES) {
     const none =
       fewest < ENOUGH_TRACES
-        ? "There are too few traces to compare. Choose a longer time range."
+        ? "There are too few traces to compare. Try a longer time range, or “Dropped traces too”."
         : "No attribute sets these traces apart from the others.";
     fill(
       place,
@@ -91,6 +92,11 @@ export function drawDifferences(answer, narrow, group) {
   fill(place, element("div", {}, table), note);
 }
 
+/** @param {import("../lib/types.js").Receipt} receipt whose lesser doubts stand below the results */
+function noteGaps(receipt) {
+  if (!receipt.complete) fill(byId("uncounted"), prose(missing(receipt) ?? ""));
+}
+
 /**
  * Says which traces were compared.
  * @param {Differences} answer
@@ -114,7 +120,7 @@ function basis({ selected, others, compared, isEstimate }) {
 function row(difference, narrow, group, fold) {
   const { key, value, excerpt, isPart, query, service, selectedShare, otherShare } = difference;
   const [whole, shown] = [value, excerpt ?? value].map(
-    (text) => `${oneLine(key)} ${isPart ? "has" : "="} ${oneLine(text)}`,
+    (text) => `${oneLine(key)} ${isPart ? "has" : "="} ${oneLine(valueText(text))}`,
   );
   const name = finding(query, narrow, `Show only traces where ${whole}`, foreign(shown));
   const of =

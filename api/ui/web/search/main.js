@@ -25,7 +25,7 @@ import { listedTraces, moveFocus } from "./list.js";
 import { isInstant, Query } from "./query.js";
 import { TimeRange } from "./range.js";
 import { canSave, isSaved, toggleSaved } from "./saved.js";
-import { hideStart } from "./start.js";
+
 import { DEFAULT_SPANS, Traces } from "./traces.js";
 
 const SPANS = [
@@ -262,7 +262,7 @@ export class SearchPage {
       query.groupBy
     );
     this.changes.prepare(isFirstPage ? query.scoped(query.range()) : null);
-    if (isFirstPage) byId("overview").hidden = false;
+    if (!query.q && !query.isLive) byId("overview").hidden = false;
     byId("save").hidden = !canSave();
     byId("save").textContent = isSaved() ? "Forget this search" : "Save this search";
     byId("groups").hidden = isSeries || !query.groupBy;
@@ -297,7 +297,7 @@ export class SearchPage {
     byId("overview").hidden = true;
     fill(byId("list"));
     fill(byId("receipt"), "Searching…");
-    hideStart();
+    byId("start").hidden = true;
     const place = byId("series");
     if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Counting…"));
     const asked = this.query.scoped();

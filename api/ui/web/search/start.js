@@ -49,7 +49,3 @@ export async function drawStart() {
     element("p", { class: "soft" }, "This page shows them as soon as they come."),
   );
 }
-
-export function hideStart() {
-  byId("start").hidden = true;
-}

@@ -12,9 +12,8 @@ import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
 import { drawHints } from "./hints.js";
 import { heading, items, listedTraces } from "./list.js";
-import { follow, untilVisible } from "./live.js";
+
 import { searchToLimit } from "./paging.js";
-import { drawStart, hideStart } from "./start.js";
 
 /** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
@@ -44,7 +43,8 @@ export class Traces {
   async run(signal) {
     if (!this.page.query.isLive) return this.survey(signal);
     byId("overview").hidden = true;
-    hideStart();
+    byId("start").hidden = true;
+    const { follow } = await import("./live.js");
     return follow(this.withSpans(this.page.query.filter()), (answer) => this.note(answer), signal);
   }
 
@@ -97,8 +97,7 @@ export class Traces {
     const isEmpty = distribution.traces === 0;
     byId("overview").hidden = isEmpty;
     byId("overview").classList.remove("waiting");
-    if (isEmpty) this.page.changes.prepare(null);
-    else this.drawOverview(distribution, selected);
+    if (!isEmpty) this.drawOverview(distribution, selected);
     // An empty heat map does not prove that nothing matches: it leaves out the traces that are kept as linked.
     if (!isFound) {
       let found = await this.search(selected, signal, query);
@@ -109,10 +108,11 @@ export class Traces {
       }
       this.show(found, selected);
     }
-    hideStart();
-    this.page.changes.load(this.page.query.scoped(this.page.query.range()));
+    byId("start").hidden = true;
+
     if (isEmpty) await this.waitForFirst(signal);
-    else await this.compare(selected, signal, query, distribution);
+    this.page.changes.load(this.page.query.scoped(this.page.query.range()));
+    if (!isEmpty) await this.compare(selected, signal, query, distribution);
   }
 
   /**
@@ -256,7 +256,9 @@ export class Traces {
         this.page.query.filter(),
         this.nextCursor,
       );
-      byId("list").append(...items(answer.traces, this.drawing));
+      const added = items(answer.traces, this.drawing);
+      byId("list").append(...added);
+      added[0]?.querySelector("a")?.focus({ preventScroll: true });
       this.showEnd(answer);
     } catch (error) {
       if (isAbort(error)) return;
@@ -276,10 +278,11 @@ export class Traces {
       /** @type {SearchAnswer} */
       const answer = await ask(address("/v1/traces/search", first), { signal });
       if (answer.traces.length > 0) break;
-      if (!missing(answer.receipt)) await drawStart();
+      this.page.changes.prepare(null);
+      if (!missing(answer.receipt)) await (await import("./start.js")).drawStart();
       hasWaited = true;
       await pause(FIRST_TRACE_PAUSE_MS, signal);
-      await untilVisible(signal);
+      await (await import("./live.js")).untilVisible(signal);
     }
     if (!hasWaited) return;
     this.page.drawControls();

@@ -56,7 +56,7 @@ export class Words {
     this.list.style.left = "0";
     const room = this.input.offsetWidth - this.list.offsetWidth;
     this.list.style.left = `${Math.max(0, Math.min(left, room))}px`;
-    this.input.setAttribute("aria-expanded", "true");
+
     byId("words-count").textContent = counted(words.length, "suggestion");
   }
 
@@ -69,7 +69,7 @@ export class Words {
   close() {
     this.outdate();
     this.list.hidden = true;
-    this.input.setAttribute("aria-expanded", "false");
+
     byId("words-count").textContent = "";
   }
 

@@ -5,7 +5,7 @@ import { ask, message, pause } from "../lib/api.js";
 import { notify } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
-import { showAbsence } from "./absence.js";
+
 import { showNeighbours } from "./neighbours.js";
 import { Outline } from "./outline.js";
 import { View } from "./view.js";
@@ -32,7 +32,7 @@ async function load() {
     if (answer.state === "open") refresh();
   } catch (error) {
     if (!shown) {
-      showAbsence(traceId, error);
+      (await import("./absence.js")).showAbsence(traceId, error);
       return;
     }
     notify(sentence(message(error)));

@@ -12,10 +12,12 @@ use super::super::causes::short;
 use super::super::measure::{Measured, ms};
 use super::super::places::{PlaceId, Places};
 use super::super::record::Record;
+use super::super::values::Values;
 use super::super::{AFTER, ExplainRequest};
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::dto::{CallGroup, CallTotals, ExampleSpan};
+use crate::input::scope::ScopeInput;
 use crate::limits::{MAX_CALL_GROUPS, MAX_EXPLAINED_KEYS};
 
 const CALLER: &str = "caller";
@@ -45,6 +47,7 @@ struct Part {
 pub(in super::super) struct Calls {
     service: Option<String>,
     has_operation: bool,
+    scope: ScopeInput,
     groups: BTreeMap<Key, Vec<Part>>,
     pub(in super::super) bytes: usize,
     is_cut: bool,
@@ -54,20 +57,38 @@ impl Calls {
     pub(in super::super) fn new(request: &ExplainRequest) -> Self {
         Self {
             service: request.service.clone(),
+            scope: request.scope.clone(),
             has_operation: request.operation.is_some(),
             ..Self::default()
         }
     }
 
     /// `in_tree` tells the spans of the requested operation and those below them.
-    pub(in super::super) fn add(&mut self, number: usize, trace: &Measured<'_>, in_tree: &[bool]) {
+    pub(in super::super) fn add(
+        &mut self,
+        number: usize,
+        trace: &Measured<'_>,
+        in_tree: &[bool],
+        values: &Values,
+    ) {
         let (steps, contexts) = (&trace.waits.steps, &trace.contexts);
         for (at, key) in keys(trace).into_iter().enumerate() {
             let step = &steps[at];
             let is_wanted = match &self.service {
                 _ if self.has_operation => in_tree[at],
-                Some(service) => service == step.service,
-                None => true,
+                Some(service) if service != step.service => false,
+                _ => {
+                    key.is_some()
+                        && self.scope.admits(|wanted| {
+                            let mut resource = values
+                                .set(contexts[at].resource)
+                                .iter()
+                                .map(|it| values.value(*it));
+                            resource
+                                .find(|it| it.key == wanted)
+                                .map(|it| it.text.as_str())
+                        })
+                }
             };
             let is_top = self.has_operation && step.parent.is_none_or(|it| !in_tree[it]);
             let caller = is_top.then(|| Key {

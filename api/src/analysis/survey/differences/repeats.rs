@@ -39,6 +39,8 @@ pub(super) struct Repeat {
     times: usize,
     /// From the first start to the last end. The span of a query often covers only a small part of its cost.
     nanos: u64,
+    /// The sum of their durations, which tells the costly call of a loop from the others in it.
+    busy_nanos: u64,
     first_id: u64,
     kind: u8,
 }
@@ -86,12 +88,17 @@ pub(super) fn repeats_of(pieces: &[Bytes], trace_nanos: u64) -> Vec<Repeat> {
             call,
             times: made.len(),
             nanos,
+            busy_nanos: made
+                .iter()
+                .map(|(span, _)| span.end.saturating_sub(span.start))
+                .fold(0, u64::saturating_add)
+                .min(nanos),
             first_id: first.id,
             kind: first.kind as u8,
         })
     });
     let mut repeats: Vec<Repeat> = repeats.collect();
-    repeats.sort_by_key(|one| Reverse(one.nanos));
+    repeats.sort_by_key(|one| Reverse(one.busy_nanos));
     repeats.truncate(MAX_DIFFERENCES);
     repeats
 }
@@ -154,7 +161,7 @@ pub(super) fn repeated_calls(
         (root, members[(members.len() - 1) / 2], members)
     });
     let mut typical: Vec<_> = typical.collect();
-    typical.sort_by_key(|(_, (_, repeat), _)| Reverse(repeat.nanos));
+    typical.sort_by_key(|(_, (_, repeat), _)| Reverse(repeat.busy_nanos));
     typical.truncate(MAX_DIFFERENCES);
     let rows = typical
         .into_iter()
@@ -217,6 +224,27 @@ mod tests {
             .into_iter()
             .map(|one| (one.times, one.statement))
             .collect()
+    }
+
+    /// SQLAlchemy connects before each statement, and the connections were named as the loop.
+    #[test]
+    fn the_call_that_takes_the_time_comes_first() {
+        let spans = (0..25).map(|number| {
+            let (text, nanos) = if number % 2 == 0 {
+                ("connect", 1)
+            } else {
+                ("select", 90)
+            };
+            Span {
+                start_time_unix_nano: 100 * number,
+                end_time_unix_nano: 100 * number + nanos,
+                ..span(&[("db.statement", text)])
+            }
+        });
+        assert_eq!(
+            repeats_of(&[process(&[], spans.collect())], 0)[0].statement,
+            "select"
+        );
     }
 
     /// A gateway that asked twelve services once each was reported as a loop.

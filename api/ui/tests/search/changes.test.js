@@ -1,0 +1,67 @@
+// What the first page says when an incident is over, and when all traffic has stopped.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { chain } from "../support/counts.js";
+import { KIND } from "../support/otlp.js";
+import { setStage } from "../support/stage.js";
+
+const END_MS = Math.floor(Date.now() / 60_000 - 20) * 60_000;
+const at = (minutes) => new Date(END_MS + minutes * 60_000).toISOString();
+
+/** Twenty requests a minute for half an hour. Those of `money` fail from twelve to nine minutes before the end. */
+const requests = (namespace) =>
+  Array.from({ length: 600 }, (_, number) => ({
+    ...{
+      service: namespace,
+      name: "GET /",
+      kind: KIND.server,
+      resource: { "service.namespace": namespace },
+    },
+    startMs: END_MS - 3000 * (number + 1),
+    error: namespace === "money" && number >= 180 && number < 240 ? "no funds" : undefined,
+  }));
+const query = (namespace, attributes) => ({
+  ...{
+    service: namespace,
+    kind: KIND.client,
+    startMs: END_MS,
+    resource: { "service.namespace": namespace },
+  },
+  attributes: { "db.system": "sqlite", "db.statement": `SELECT ${namespace}`, ...attributes },
+});
+const stage = setStage({
+  isCounted: true,
+  spans: [
+    ...requests("money"),
+    ...requests("shop"),
+    ...chain(query("front", { customer: "a" }), query("back")),
+  ],
+});
+
+test("an incident that has ended says so, and so does the end of all traffic", () =>
+  stage.withPage(async (page) => {
+    page.setDefaultTimeout(60_000);
+    for (const [namespace, from, to, name] of [
+      [
+        "money",
+        -15,
+        0,
+        new RegExp(`^Over since about .*${at(-9).slice(11, 16)}: GET / fails in 100 %`),
+      ],
+      ["shop", -15, 0, "Nothing has changed"],
+      ["shop", -12, 3, "Traces have stopped arriving."],
+      ["shop", 1, 6, "Traces have stopped arriving."],
+    ]) {
+      await page.goto(`/?namespace=${namespace}&from=${at(from)}&to=${at(to)}`);
+      await page.getByRole("heading", { name }).waitFor();
+    }
+  }));
+
+test("a namespace has only its own calls, but is grouped by attributes of its callers", () =>
+  stage.withPage(async (page) => {
+    await page.goto("/calls?namespace=back&last=1h");
+    assert.equal(await page.locator(".call code").innerText(), "SELECT back");
+    await page.goto("/?namespace=back&last=1h&groupBy=customer");
+    await page.getByRole("row", { name: /^a 1 0 %/ }).waitFor();
+  }));
