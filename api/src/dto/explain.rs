@@ -36,6 +36,9 @@ pub struct Explanation {
     /// `findOnset` has found the period. Its bounds are right to a step of the counts, which is a minute up to ranges of an hour.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_onset: bool,
+    /// That period ends before the requested one, because the counts have become usual again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_over: bool,
     /// Sentences about what was not compared, and about changes that are no cause.
     pub hints: Vec<String>,
     /// Only a sample of the traces was read.

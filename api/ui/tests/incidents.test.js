@@ -85,6 +85,7 @@ incident(
 
 incident("retries", "the sentence says that calls are retried", async (page, { cause, status }) => {
   assert.match(cause, /retry/);
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /http send/);
   await assertExampleShows(page, String(status));
 });
 

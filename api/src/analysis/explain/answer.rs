@@ -70,6 +70,7 @@ pub(super) fn answer(
         calls,
         callers,
         is_onset: false,
+        is_over: false,
         hints: notes.hints,
         is_estimate: [&baseline, &period]
             .iter()

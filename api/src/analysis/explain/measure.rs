@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use spandrel_model::meaning::{Failure, Meaning, ResponseCode, Role};
+use spandrel_model::meaning::{ResponseCode, Role};
 use spandrel_model::otlp::{links_of, visit_attributes, visit_spans};
 
 use super::places::PlaceId;
@@ -96,13 +96,6 @@ fn batch_of(step: &Step<'_>, message: &[u8]) -> u16 {
         });
     }
     count.max(1)
-}
-
-/// Whether internal work has failed with nothing but the code of a response.
-fn only_has_code(step: &Step<'_>, message: &[u8]) -> bool {
-    let failure = (step.span.is_error && step.span.role == Role::Work)
-        .then(|| Failure::of(message, &Meaning::default()));
-    failure.is_some_and(|it| it.code.is_some() && !it.has_words())
 }
 
 impl Record {
@@ -202,7 +195,7 @@ impl Record {
                 resource,
                 entry,
                 batch: batch_of(step, message),
-                is_echo: entry != at && steps[entry].span.is_error && only_has_code(step, message),
+                is_echo: entry != at && steps[entry].span.is_error && step.span.is_echo(),
                 ..Context::default()
             });
         }

@@ -192,6 +192,7 @@ pub(crate) async fn explain(
         let answer = compare(query, admin, slots, moved, budget.half()).await?;
         found = (!answer.causes.is_empty()).then_some(Explanation {
             is_onset: true,
+            is_over: answer.period.to.0 < request.settled(AFTER).end,
             ..answer
         });
     }

@@ -39,6 +39,14 @@ enum Reach {
     Open,
 }
 
+impl Facts {
+    /// Whether internal work has failed with nothing but the code of a response.
+    pub(crate) fn is_echo(&self) -> bool {
+        let failure = self.own.failure.as_deref();
+        self.role == Role::Work && failure.is_some_and(|it| it.code.is_some() && !it.has_words())
+    }
+}
+
 impl Spans {
     /// The span by which the outline names the failure.
     pub(crate) fn first_failure(&self) -> Option<(FailedSpan, Cause<'_>)> {
@@ -115,12 +123,7 @@ fn cause<'a>(
             (Some(span), Some(failure)) => {
                 let reach = match attempts[at] {
                     Some(_) => Reach::Recovered,
-                    None if span.role == Role::Work
-                        && failure.code.is_some()
-                        && !failure.has_words() =>
-                    {
-                        Reach::Echo
-                    }
+                    None if span.is_echo() => Reach::Echo,
                     None => Reach::Open,
                 };
                 let own = Cause {
@@ -193,8 +196,10 @@ impl Cause<'_> {
             .chain([self])
             .any(|it| it.is_quoted_by(above.failure));
         let was_handled = !self.carrier.is_error && !self.span.is_error && has_gone_on;
+        let is_mere_echo = self.is_recovered() && self.span.is_echo();
         !has_given_up
             && !was_handled
+            && !is_mere_echo
             && (is_quoted && !self.is_recovered()
                 || self.reach >= above.reach && !has_own_exception)
     }

@@ -7,9 +7,6 @@ import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { counted, dayAndTime, dayOf, sentence, ZONE } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 
-/** An incident that goes on has a period up to the end of the range. */
-const OVER_MS = 120_000;
-
 export class Changes {
   constructor() {
     this.place = byId("changes");
@@ -37,13 +34,10 @@ export class Changes {
     this.running = new AbortController();
     const { signal } = this.running;
     const path = address("/v1/explain", { ...Object.fromEntries(range), findOnset: "true" });
-    const parts = await ask(path, { signal }).then(
-      (answer) => described(answer, Date.parse(range.get("to") ?? "") || Date.now()),
-      (error) => [
-        element("h2", {}, "The search for changes has failed."),
-        element("p", { class: "error" }, prose(sentence(message(error)))),
-      ],
-    );
+    const parts = await ask(path, { signal }).then(described, (error) => [
+      element("h2", {}, "The search for changes has failed."),
+      element("p", { class: "error" }, prose(sentence(message(error)))),
+    ]);
     if (signal.aborted) return;
     fill(this.place, ...parts);
     /** @type {import("../limits/main.js").Tenant | null} */
@@ -54,12 +48,9 @@ export class Changes {
   }
 }
 
-/**
- * @param {import("../explain/types.js").Explanation} answer
- * @param {number} end of the range
- */
-function described(answer, end) {
-  const { period, baseline, verdict } = answer;
+/** @param {import("../explain/types.js").Explanation} answer */
+function described(answer) {
+  const { period, baseline, verdict, isOver } = answer;
   const [now, before] = [period, baseline].map(
     ({ from, to }) => `${minute(from)} to ${minute(to)}`,
   );
@@ -70,7 +61,7 @@ function described(answer, end) {
     baselineTo: baseline.to,
   };
   const details = element("a", { href: address("/explain", times) }, "Details");
-  const isOver = answer.isOnset && Date.parse(period.to) < end - OVER_MS;
+
   const title = answer.isOnset ? `This began at about ${minute(period.from)}. ` : "";
   const doubts = verdict === "too_few_traces" ? answer.hints.map(sentence) : [];
   return [

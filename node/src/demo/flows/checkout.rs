@@ -281,7 +281,7 @@ fn pay(
 fn release_failure() -> Failure {
     Failure {
         error_type: "com.example.shop.payment.ReplyFormatException",
-        message: "payment authorization failed: field `auth_code` is missing in the reply of psp-b"
+        message: "payment authorization failed: field auth_code is missing in the reply of psp-b"
             .to_owned(),
         http_status: 502,
         grpc_status: 13,

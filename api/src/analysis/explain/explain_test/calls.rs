@@ -39,9 +39,12 @@ fn a_failure_names_its_exception_and_its_retries() {
         ("/a", "was 0 %, so orders has to retry: Overloaded"),
         ("/b", ": Overloaded"),
     ] {
-        let answer = explained(|_, is_later| match is_later {
-            true => shop([attempt("/a", true), attempt(next, false)]),
-            false => shop([attempt("/a", false)]),
+        let answer = explained(|_, is_later| {
+            if is_later {
+                shop([attempt("/a", true), attempt(next, false)])
+            } else {
+                shop([attempt("/a", false)])
+            }
         });
         let summaries = Vec::from_iter(answer.causes.iter().map(|one| &one.summary));
         assert!(summaries[0].ends_with(end), "{summaries:?}");
