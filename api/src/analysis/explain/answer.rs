@@ -18,6 +18,8 @@ use crate::limits::{MAX_CAUSES, MAX_EXPLAINED_ROOTS, MAX_NAMED_REASONS};
 /// The factor by which an operation must be slower for the summary to say so.
 const NOTABLY_SLOWER: f64 = Bar::SLIGHT.factor;
 
+pub(super) const STOPPED: &str = "Traces have stopped arriving.";
+
 /// `silent` has the services that have vanished.
 pub(super) fn answer(
     request: &ExplainRequest,
@@ -105,10 +107,7 @@ fn verdict(
             && notes.receipt.is_complete()
             && !notes.is_biased
     {
-        (
-            "too_few_traces",
-            Some("Traces have stopped arriving.".to_owned()),
-        )
+        ("too_few_traces", Some(STOPPED.to_owned()))
     } else if doubts::sizes(record)
         .iter()
         .any(|size| *size < ENOUGH_TRACES)

@@ -180,21 +180,28 @@ pub(crate) async fn explain(
     let budget = Budget::new(request.timeout_ms);
     let _turn = slots.long_turn(budget.half()).await?;
     let mut found = None;
-    if request.finds_onset
-        && let Some(periods) = onset::periods(query, &request, budget.share(ONSET_PERCENT)).await
-    {
+    let candidates = if request.finds_onset {
+        onset::periods(query, &request, budget.share(ONSET_PERCENT)).await
+    } else {
+        None
+    };
+    // Counts only suggest the times. Without a cause in them, the whole period is compared.
+    for (periods, is_onset) in candidates.into_iter().flatten() {
+        let is_over = periods[AFTER].end < request.settled(AFTER).end;
         let moved = ExplainRequest {
             periods,
             are_defaults: false,
             ..request.clone()
         };
-        // Counts only suggest the times. Without a cause in them, the whole period is compared.
         let answer = compare(query, admin, slots, moved, budget.half()).await?;
-        found = (!answer.causes.is_empty()).then_some(Explanation {
-            is_onset: true,
-            is_over: answer.period.to.0 < request.settled(AFTER).end,
-            ..answer
-        });
+        if !answer.causes.is_empty() || !is_onset && answer.summary.ends_with(answer::STOPPED) {
+            found = Some(Explanation {
+                is_onset,
+                is_over,
+                ..answer
+            });
+            break;
+        }
     }
     let mut answer = match found {
         Some(answer) => answer,

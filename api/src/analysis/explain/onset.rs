@@ -27,12 +27,15 @@ const TINY_MS: f64 = 10.0;
 /// The least noise of the logarithm of a percentile, which comes from its buckets.
 const BUCKET_NOISE: f64 = 0.1;
 
-/// The baseline and the period; `None` if no steps stand out, or the counts cannot be read.
+/// A baseline and a period, and whether the counts stand out in that period.
+pub(super) type Candidate<T> = ([T; 2], bool);
+
+/// The periods in the order in which they are tried; `None` if no steps stand out, or the counts cannot be read.
 pub(super) async fn periods(
     query: &dyn Query,
     request: &ExplainRequest,
     budget: Budget,
-) -> Option<[Period; 2]> {
+) -> Option<Vec<Candidate<Period>>> {
     let (start, period) = (request.periods[BEFORE].start, request.settled(AFTER));
     let minutes = period.end.since(start).div_ceil(MOST_STEPS * Minute::NANOS);
     let input = StatisticsInput {
@@ -59,11 +62,15 @@ pub(super) async fn periods(
         .await
         .ok()??;
     let time = |at: usize| from.plus(at as u64 * step).min(request.periods[AFTER].end);
-    Some(steps.map(|own| time(own.start)..time(own.end)))
+    let times = |(steps, is_onset): Candidate<Range<usize>>| {
+        (steps.map(|own| time(own.start)..time(own.end)), is_onset)
+    };
+    Some(steps.into_iter().map(times).collect())
 }
 
 /// The usual steps, and the run that stands out most in all operations together. It ends after the step `asked` begins.
-fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<[Range<usize>; 2]> {
+/// If it is over, the time since then comes first, because it must not hide lesser trouble that goes on.
+fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Vec<Candidate<Range<usize>>>> {
     let length = operations.iter().map(Vec::len).min()?;
     let traffic = Vec::from_iter(
         (0..length).map(|at| operations.iter().map(|steps| steps[at].calls).sum::<u64>()),
@@ -80,17 +87,21 @@ fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<[Range<usize>
             }
         }
     }
-    let ((start, end), _) = scores
-        .into_iter()
-        .max_by(|one, other| one.1.total_cmp(&other.1))?;
+    let mut runs = Vec::from_iter(scores);
+    runs.sort_by(|one, other| other.1.total_cmp(&one.1));
+    let ((start, end), _) = *runs.first()?;
     // The trouble may have begun late in the step before, and a few last steps may look healthy by chance.
-    Some([
-        first..start - 1,
-        start..if end + USUAL_STEPS > last {
-            length
-        } else {
-            end
-        },
+    let (usual, goes_on) = (first..start - 1, |end| end + USUAL_STEPS > last);
+    if goes_on(end) {
+        return Some(vec![([usual, start..length], true)]);
+    }
+    let later = runs
+        .iter()
+        .find(|((from, to), _)| *from > end && goes_on(*to));
+    let since = later.map_or(end + 1, |((from, _), _)| *from)..length;
+    Some(vec![
+        ([usual.clone(), since], later.is_some()),
+        ([usual, start..end], true),
     ])
 }
 
@@ -182,7 +193,9 @@ mod tests {
                 }
             }))
         });
-        trouble(&operations, 15).map(|[_, period]| period)
+        trouble(&operations, 15)?
+            .pop()
+            .map(|([_, period], _)| period)
     }
 
     #[test]

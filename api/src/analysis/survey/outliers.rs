@@ -27,7 +27,7 @@ type Key = (String, Template, Option<String>);
 #[derive(Default)]
 pub(super) struct Outliers {
     /// The least duration of a slow trace, in nanoseconds.
-    thresholds: BTreeMap<Key, u64>,
+    thresholds: BTreeMap<Key, Option<u64>>,
     /// The operations of GraphQL of the traces that are being judged.
     names: BTreeMap<TraceId, String>,
 }
@@ -63,7 +63,7 @@ impl Outliers {
         }
         it.thresholds = operations
             .into_iter()
-            .filter_map(|(key, own)| Some((key, threshold(own)?)))
+            .map(|(key, own)| (key, threshold(own)))
             .collect();
         for Sampled {
             root,
@@ -76,8 +76,9 @@ impl Outliers {
         Ok(it)
     }
 
-    pub(super) fn least_nanos(&self) -> u64 {
-        self.thresholds.values().copied().min().unwrap_or_default()
+    /// `None` if no operation has slow traces.
+    pub(super) fn least_nanos(&self) -> Option<u64> {
+        self.thresholds.values().flatten().copied().min()
     }
 
     /// Leaves only the slow traces in the answer to a search.
@@ -122,7 +123,7 @@ impl Outliers {
     fn is_slow(&self, root: [&str; 2], id: TraceId, nanos: u64) -> bool {
         let own = self.thresholds.get(&self.key(root, id));
         own.or_else(|| self.thresholds.get(&Key::default()))
-            .is_some_and(|least| nanos >= *least)
+            .is_some_and(|least| least.is_some_and(|least| nanos >= least))
     }
 
     async fn read_names(
@@ -192,7 +193,8 @@ fn threshold(mut traces: Vec<&SampledTrace>) -> Option<u64> {
         })
     });
     // If all take equally long, none is slow.
-    Some(slow?.duration.max(median?.duration.saturating_add(1)))
+    let least = slow?.duration.max(median?.duration.saturating_add(1));
+    (traces.last()?.duration >= least).then_some(least)
 }
 
 fn name_of(trace: &FoundTrace) -> Option<String> {

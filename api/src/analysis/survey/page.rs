@@ -31,11 +31,18 @@ pub(crate) async fn search_selected(
         Some(selector) => (selector, None),
         None if *selection == Selection::Outliers => {
             let (sample, found) = surveyor.outliers(budget.half()).await?;
+            let Some(least) = outliers.insert(found).least_nanos() else {
+                let answer = SearchAnswer {
+                    receipt: sample.receipt,
+                    ..SearchAnswer::default()
+                };
+                return Ok(SelectedPage {
+                    answer,
+                    min_duration: None,
+                });
+            };
             surveyed = Some(sample.receipt);
-            (
-                Selector::at_least(outliers.insert(found).least_nanos()),
-                None,
-            )
+            (Selector::at_least(least), None)
         }
         None => {
             let least = match min_duration {

@@ -9,7 +9,7 @@ import { setStage } from "../support/stage.js";
 const END_MS = Math.floor(Date.now() / 60_000 - 20) * 60_000;
 const at = (minutes) => new Date(END_MS + minutes * 60_000).toISOString();
 
-/** Twenty requests a minute for half an hour. Those of `money` fail from twelve to nine minutes before the end. */
+/** Twenty requests a minute for half an hour. Those of `money` fail from twelve to nine minutes before the end, and those of `shop` are slower in the last two. */
 const requests = (namespace) =>
   Array.from({ length: 600 }, (_, number) => ({
     ...{
@@ -19,6 +19,7 @@ const requests = (namespace) =>
       resource: { "service.namespace": namespace },
     },
     startMs: END_MS - 3000 * (number + 1),
+    durationMs: namespace === "shop" && number < 40 ? 100 : 40,
     error: namespace === "money" && number >= 180 && number < 240 ? "no funds" : undefined,
   }));
 const query = (namespace, attributes) => ({
@@ -39,7 +40,7 @@ const stage = setStage({
   ],
 });
 
-test("an incident that has ended says so, and so does the end of all traffic", () =>
+test("an incident that has ended says so, and hides neither a later one nor the end of all traffic", () =>
   stage.withPage(async (page) => {
     page.setDefaultTimeout(60_000);
     for (const [namespace, from, to, name] of [
@@ -49,8 +50,9 @@ test("an incident that has ended says so, and so does the end of all traffic", (
         0,
         new RegExp(`^Over since about .*${at(-9).slice(11, 16)}: GET / fails in 100 %`),
       ],
-      ["shop", -15, 0, "Nothing has changed"],
-      ["shop", -12, 3, "Traces have stopped arriving."],
+      ["", -15, 0, /^GET \/ takes 100 ms/],
+      ["shop", -15, -3, "Nothing has changed"],
+      ["money", -12, 3, "Traces have stopped arriving."],
       ["shop", 1, 6, "Traces have stopped arriving."],
     ]) {
       await page.goto(`/?namespace=${namespace}&from=${at(from)}&to=${at(to)}`);
