@@ -22,13 +22,14 @@ export function folded(series) {
 }
 
 /**
- * @param {Series[]} series
- * @param {(one: Series) => unknown} keyOf
- * @returns {Series[][]}
+ * @template Item
+ * @param {Item[]} items
+ * @param {(one: Item) => unknown} keyOf
+ * @returns {Item[][]}
  */
-function grouped(series, keyOf) {
+export function grouped(items, keyOf) {
   const groups = new Map();
-  for (const one of series) {
+  for (const one of items) {
     const key = JSON.stringify(keyOf(one));
     if (!groups.has(key)) groups.set(key, []);
     groups.get(key).push(one);

@@ -7,7 +7,7 @@ import { chosenParts, partChoices, serviceText } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { count, counted, stepText } from "../lib/format.js";
-import { silentServices } from "./silence.js";
+import { idleServices } from "./silence.js";
 
 /** @typedef {import("../counts/types.js").Series} Series */
 
@@ -26,8 +26,8 @@ async function draw(reading) {
   const { isCut } = answer;
   const period = reading.period(answer);
   const operations = await reading.statistics({ kind: "entry" }, ["operation"]);
-  const silent = await silentServices(answer, period, chosenParts(), reading.signal);
-  const series = [...new Set([...answer.series, ...silent.keys()])];
+  const idle = await idleServices(answer, period, chosenParts(), reading.signal);
+  const series = [...new Set([...answer.series, ...idle.keys()])];
   const [name, ...figures] = seriesColumns(
     period,
     true,
@@ -43,7 +43,7 @@ async function draw(reading) {
           "span",
           {},
           name.cell(row),
-          silent.has(row) ? element("small", {}, " ", silent.get(row)) : null,
+          idle.has(row) ? element("small", {}, " ", idle.get(row)?.link) : null,
         ),
     },
     ...figures.map((column) => ({
@@ -53,7 +53,7 @@ async function draw(reading) {
         ((/** @type {Series} */ row) => (row.calls > 0 && column.value?.(row)) || 0),
       cell: (/** @type {Series} */ row) => {
         // The mean rate of the range would hide that it is 0 now.
-        if (column.key === "rate" && silent.has(row))
+        if (column.key === "rate" && idle.get(row)?.isSilent)
           return element("b", { class: "error" }, "silent");
         return row.calls > 0 ? column.cell(row) : "–";
       },
@@ -67,9 +67,9 @@ async function draw(reading) {
     fill(byId("other"), rows.some((row) => row.service === OTHER) ? ABOUT_OTHER : null);
   };
   drawTable();
+  const silent = [...idle.values()].filter(({ isSilent }) => isSilent).length;
   const services =
-    counted(series.length, "service") +
-    (silent.size > 0 ? `, ${count(silent.size)} of them silent` : "");
+    counted(series.length, "service") + (silent > 0 ? `, ${count(silent)} of them silent` : "");
   const cut = isCut ? " There are more; these are the busiest." : "";
   return `${services}, ${period.text()}, in steps of ${stepText(period.stepMs)}.${cut}`;
 }
