@@ -1,10 +1,13 @@
 // Counts the spans of a query by the values of an attribute.
 
 import { address, scope } from "../lib/address.js";
-import { ask } from "../lib/api.js";
+import { ask, Refusal } from "../lib/api.js";
 
 /** @typedef {{ q: string, key: string, range: URLSearchParams, signal: AbortSignal }} Question */
 /** @typedef {{ value: unknown, calls: number, errors: number, seconds: Record<string, number> }} Group */
+
+/** If a node refuses to count all values, so many are counted. Their conditions must fit into a query. */
+const BUSIEST = 25;
 
 /** @param {Question} question */
 export async function countGroups({ q, key, range, signal }) {
@@ -20,7 +23,18 @@ export async function countGroups({ q, key, range, signal }) {
     };
     return ask(address("/v1/query/series", asked), { signal });
   };
-  const count = () => instant(`${spans} | count_over_time() by (${field}, status)`);
+  let narrowing = "";
+  const countAll = () => instant(`${spans}${narrowing} | count_over_time() by (${field}, status)`);
+  const count = () =>
+    countAll().catch(async (error) => {
+      if (!(error instanceof Refusal && error.status === 400 && error.detail.limit)) throw error;
+      const { series } = await instant(
+        `${spans} | count_over_time() by (${field}) | topk(${BUSIEST})`,
+      );
+      const values = series.flatMap(({ labels }) => having(field, Object.values(labels)[0]) ?? []);
+      narrowing = ` | { ${values.join(" || ")} }`;
+      return countAll();
+    });
   // Every span of a process has the attributes of its resource, so only its requests count.
   const carriers = `{ span${field} != nil || resource${field} != nil && (kind = server || kind = consumer || span:parentID = "0") }`;
   let spans = q ? `${q} | { ${field} != nil }` : carriers;
@@ -44,9 +58,12 @@ export async function countGroups({ q, key, range, signal }) {
     group.calls += calls;
     if (status === "error") group.errors += calls;
   }
-  // The quantiles of TraceQL have buckets that double, which would hide a difference of a half.
-  for (const measure of ["avg", "max"]) {
-    const answer = await instant(`${spans} | ${measure}_over_time(duration) by (${field})`);
+  for (const [measure, call] of Object.entries({
+    avg: "avg_over_time(duration)",
+    p95: "quantile_over_time(duration, 0.95)",
+    max: "max_over_time(duration)",
+  })) {
+    const answer = await instant(`${spans}${narrowing} | ${call} by (${field})`);
     answers.push(answer);
     for (const { labels, samples } of answer.series) {
       const group = groups.get(JSON.stringify(Object.values(labels)[0]));
@@ -58,6 +75,18 @@ export async function countGroups({ q, key, range, signal }) {
     spans,
     field,
     isElsewhere,
+    narrowing,
     answers,
   };
+}
+
+/**
+ * The condition for the value of a label. TraceQL cannot compare whole lists, so it asks for each element.
+ * @param {string} field
+ * @param {unknown} value
+ * @returns {string | null} `null` for an empty list, and for maps and bytes, whose label is `nil`
+ */
+export function having(field, value) {
+  const elements = [value].flat().filter((one) => one !== "nil" && typeof one !== "object");
+  return elements.map((one) => `${field} = ${JSON.stringify(one)}`).join(" && ") || null;
 }

@@ -10,7 +10,7 @@ import { count, sentence, valueText } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 import { loadStyles } from "../lib/styles.js";
 import { amount } from "../search/series/scale.js";
-import { countGroups } from "./count.js";
+import { countGroups, having } from "./count.js";
 import { pickKey } from "./picker.js";
 
 /** @typedef {import("../counts/table.js").Column<import("./count.js").Group>} Column */
@@ -37,23 +37,30 @@ export async function drawGroups(place, question, regroup) {
   const body = element("div", {}, "Counting…");
   fill(place, head, body);
   try {
-    const { groups, spans, field, isElsewhere, answers } = await countGroups(question);
+    const { groups, spans, field, isElsewhere, narrowing, answers } = await countGroups(question);
     const notes = new Set([
       groups.length === 0
-        ? "No span of these traces has this attribute."
+        ? "No stored span of these traces has this attribute."
         : isElsewhere &&
           "Other spans of the same traces have this attribute, so the figures are theirs.",
-      answers[0].isEstimate && "The figures are estimates from a sample of the spans.",
+      narrowing && "This attribute has too many values, so only the most frequent are listed.",
+      // Without an estimate, the hints tell of dropped traces for which no sample stands.
+      ...(answers.some(({ isEstimate }) => isEstimate)
+        ? ["The figures are estimated from a sample of the traces, so a rare value may be missing."]
+        : groups.length > 0
+          ? answers[0].hints.map(sentence)
+          : []),
       ...answers.map(({ receipt }) => missing(receipt)),
     ]);
-    const href = address("/", { q: `${spans} | avg_over_time(duration) by (${field})` });
+    const href = address("/", {
+      q: `${spans}${narrowing} | avg_over_time(duration) by (${field})`,
+    });
     head.append(element("a", { href }, "Chart of the means"));
-    const search = (/** @type {unknown} */ value) =>
-      address("/", {
-        q: `${spans} | { ${field} = ${JSON.stringify([value].flat()[0])} }`,
-        baseline: question.q,
-        selected: "all",
-      });
+    const search = (/** @type {unknown} */ value) => {
+      const condition = having(field, value);
+      const q = `${spans} | { ${condition} }`;
+      return condition ? address("/", { q, baseline: question.q, selected: "all" }) : undefined;
+    };
     const table =
       groups.length > 0 ? sortedTable("Groups", columns(search), groups, "groups") : null;
     fill(
@@ -68,7 +75,7 @@ export async function drawGroups(place, question, regroup) {
 }
 
 /**
- * @param {(value: unknown) => string} search
+ * @param {(value: unknown) => string | undefined} search
  * @returns {Column[]}
  */
 function columns(search) {
@@ -94,6 +101,7 @@ function columns(search) {
     },
     { key: "errors", title: "Errors", value: errorShare, cell: errorsOf },
     duration("Mean", "avg"),
+    duration("p95", "p95"),
     duration("Slowest", "max"),
   ];
 }
