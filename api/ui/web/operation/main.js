@@ -2,8 +2,9 @@
 
 import { millis, shareText } from "../counts/columns.js";
 import { sum } from "../counts/folds.js";
+import { OTHER } from "../counts/names.js";
 import { CountsPage } from "../counts/page.js";
-import { pattern, slowerThan } from "../counts/searches.js";
+import { slowerThan } from "../counts/searches.js";
 import { whatChanged } from "../explain/link.js";
 import { offerGroups } from "../groups/section.js";
 import { address, parameters } from "../lib/address.js";
@@ -12,19 +13,16 @@ import { counted } from "../lib/format.js";
 import { serviceLink } from "../lib/links.js";
 import { drawCharts } from "../service/charts.js";
 import { drawFindings } from "./findings.js";
+import { nameCondition, standsFor } from "./name.js";
 
 /** Most steps of a chart. */
 const STEPS = 90;
 
 const [service, operation] = ["service", "name"].map((name) => parameters().get(name) ?? "");
 /** A name may have gaps in place of ids. */
-const parts = operation.split("…");
-const named =
-  parts.length > 1
-    ? `=~ ${JSON.stringify(parts.map((part) => pattern(part)).join(".*"))}`
-    : `= ${JSON.stringify(operation)}`;
+const hasGaps = operation.includes("…");
 const spans = (/** @type {string[]} */ ...further) =>
-  `{ ${[`resource.service.name = ${JSON.stringify(service)}`, `name ${named}`, ...further].join(" && ")} }`;
+  `{ ${[`resource.service.name = ${JSON.stringify(service)}`, nameCondition(operation), ...further].join(" && ")} }`;
 const page = new CountsPage(draw);
 
 /** @param {import("../counts/page.js").Reading} reading */
@@ -33,12 +31,13 @@ async function draw(reading) {
     throw new Error("this address names no operation; choose one under “Services”");
   const asked = {
     service,
-    operation: parts.length > 1 ? null : operation,
+    operation: hasGaps ? null : operation,
     step: await reading.step(STEPS),
   };
   const counts = await reading.statistics(asked, ["operation"]);
-  const own = counts.series.filter((one) => parts.length === 1 || hasParts(one.operation ?? ""));
+  const own = counts.series.filter((one) => !hasGaps || standsFor(operation, one.operation ?? ""));
   const [total, period] = [own.length > 1 ? sum(own) : own.at(0), reading.period(counts)];
+  if (own.length > 1 && total?.steps) total.steps.p95Ms = await storedP95(reading, period);
   if (total)
     drawCharts(byId("series"), [{ name: "all", series: total }], period, (range) =>
       page.go({ last: null, ...range }),
@@ -52,22 +51,32 @@ async function draw(reading) {
   );
   if (!total) return `No calls of this operation were counted from ${period.text()}.`;
   const durations = `Half took up to ${millis(total.p50Ms)}, and 95 % up to ${millis(total.p95Ms)}.`;
-  return `${counted(total.calls, "call")}, of which ${shareText(total.errors / total.calls)} failed, ${period.text()}. ${durations}`;
+  const curve = own.length > 1 ? " The curve of p95 is estimated from the stored traces." : "";
+  const isCut = hasGaps && (counts.isCut || counts.series.some((one) => one.operation === OTHER));
+  const cut = isCut
+    ? " The service has too many names of operations, so calls may be missing."
+    : "";
+  return `${counted(total.calls, "call")}, of which ${shareText(total.errors / total.calls)} failed, ${period.text()}. ${durations}${curve}${cut}`;
 }
 
-/** @param {string} name whose ids must fill the gaps. An id has a digit, or is long or an address. */
-function hasParts(name) {
-  let at = 0;
-  return parts.every((part, number) => {
-    const found = number === parts.length - 1 ? name.length - part.length : name.indexOf(part, at);
-    const gap = name.slice(at, found);
-    const fits =
-      found >= at &&
-      name.startsWith(part, found) &&
-      (number === 0 ? gap === "" : !gap.includes("/") && /[\d@]|[a-f]{8}/i.test(gap));
-    at = found + part.length;
-    return fits;
-  });
+/**
+ * The percentiles of several names do not add up, so their curve is read from spans. A failure leaves it empty.
+ * @param {import("../counts/page.js").Reading} reading
+ * @param {import("../counts/period.js").Period} period
+ */
+async function storedP95(reading, period) {
+  const { first, stepMs, count } = period.steps();
+  const q = `${spans()} | quantile_over_time(duration, 0.95)`;
+  /** @type {Promise<import("../lib/types.js").SeriesAnswer>} */
+  const asked = reading.ask("/v1/query/series", { q, step: `${stepMs}ms`, exemplars: "0" });
+  const answer = await asked.catch(() => reading.signal.throwIfAborted());
+  const curve = Array(count).fill(null);
+  for (const { time, value } of answer?.series.at(0)?.samples ?? []) {
+    // The steps of a series may begin at other times than those of the counts.
+    const nearest = Math.round((Date.parse(time) - first) / stepMs);
+    curve[Math.max(0, Math.min(nearest, count - 1))] = value * 1000;
+  }
+  return curve;
 }
 
 /** @param {import("../counts/types.js").Series | undefined} total */
