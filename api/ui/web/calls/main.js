@@ -3,6 +3,7 @@
 import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
 import { parameters } from "../lib/address.js";
 import { byId, element, fill } from "../lib/dom.js";
+import { counted } from "../lib/format.js";
 import { serviceLink } from "../lib/links.js";
 import { basis, callTables } from "./tables.js";
 
@@ -23,7 +24,7 @@ async function draw(reading) {
       {},
       calls.length > 0
         ? "No call matches the filter."
-        : "No trace of this time range calls a database, an outside host or a language model.",
+        : `No call of a database, an outside host or a language model was found in ${counted(period.read, "trace")}.`,
     );
     fill(byId("content"), ...(rows.length > 0 ? callTables(rows, period) : [none]));
   };

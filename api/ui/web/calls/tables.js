@@ -120,7 +120,9 @@ function name({ kind, service, operation, peer, text }) {
     return element(
       "div",
       { class: "call" },
-      ...(service ? placeLinks(service, operation) : ["No caller: the trace begins here"]),
+      ...(service
+        ? placeLinks(service, operation)
+        : ["No known caller: the trace begins here, or the parent span is missing"]),
     );
   const isOutside = kind === "outside";
   const shown =
