@@ -45,7 +45,7 @@ export function drawCharts(place, lines, period, zoom) {
   markReleases(
     plots,
     { from: period.from, to: period.from + steps.count * steps.stepMs },
-    lines[0].series.service,
+    { service: lines[0].series.service },
   );
   const key = drawn.map(({ name, colour }) => element("li", {}, swatch(colour), nameOf(name)));
   const cut =
