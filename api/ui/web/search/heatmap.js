@@ -1,8 +1,10 @@
 // The heat map of traces by time and duration. Dragging selects a box in it.
 
 import { markReleases } from "../counts/releases.js";
+import { parameters } from "../lib/address.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { about, count, counted, dayOf, timeOfDay, zoneAt } from "../lib/format.js";
+import { Query } from "./query.js";
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
@@ -71,7 +73,13 @@ export class HeatMap {
     const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]}`;
     this.canvas.setAttribute("aria-label", text);
     const from = Date.parse(distribution.from);
-    markReleases([this.plot], { from, to: from + this.columns * distribution.columnMs });
+    const query = new Query(parameters());
+    const search = query.q || query.added.length > 0 ? query.filter() : undefined;
+    markReleases(
+      [this.plot],
+      { from, to: from + this.columns * distribution.columnMs },
+      { search },
+    );
     this.paint();
     this.showBox(selected);
   }
