@@ -223,3 +223,132 @@ test("environments are told apart, and numbered operations are one row", () =>
     await page.getByRole("link", { name: "By environment" }).click();
     await assertSearchesFind(page.getByRole("row", { name: /^\(none\)/ }));
   }));
+
+// The tests below have their spans in a past hour, where those above do not see them.
+const HOUR = (Math.floor(Date.now() / 3_600_000) - 4) * 3_600_000;
+const minute = (at) => HOUR + at * 60_000;
+const during = (from, to) =>
+  `from=${new Date(minute(from)).toISOString()}&to=${new Date(minute(to)).toISOString()}`;
+const request = (service, at, more) =>
+  server(service, { name: "work", startMs: minute(at) + 1_000, ...more });
+const times = (length, make) => Array.from({ length }, (_, at) => make(at)).flat();
+const rowsOf = (page, name) => page.getByRole("table", { name }).locator("tbody tr");
+
+async function withSpans(spans, use, options) {
+  await stage.send(spans);
+  await flush(stage.programs[0]);
+  await stage.withPage(use, options);
+}
+
+async function foundBy(link) {
+  const query = new URLSearchParams(await link.evaluate(({ search }) => search));
+  query.delete("baseline");
+  return (await answerOf(`/v1/traces/search?${query}`)).traces
+    .map((one) => one.rootOperation)
+    .sort();
+}
+
+// Services that began after the range, and rare ones, were called silent.
+test("a service is silent only if its spans were to be expected", () =>
+  withSpans(
+    [
+      ...times(30, (at) => request("stopped", at / 3)),
+      ...times(30, (at) => request("yesterday", at - 600)),
+      ...times(30, (at) => request("later", 40 + at / 3)),
+      ...times(12, (at) => request("rare", 8 - 20 * at)),
+      request("once", 10),
+    ],
+    async (page) => {
+      await page.goto(`/services?${during(10, 25)}`);
+      const rows = rowsOf(page, "Services");
+      await rows.filter({ hasText: /rare.*span at/ }).waitFor();
+      const states = (await rows.allInnerTexts()).map((text) => [
+        text.match(/\w+/)[0],
+        /silent/.test(text),
+      ]);
+      assert.deepEqual(Object.fromEntries(states), {
+        stopped: true,
+        yesterday: true,
+        rare: false,
+        once: false,
+      });
+    },
+  ));
+
+// A list led to all traces with its first element, and too many values led to advice about TraceQL.
+test("groups have a p95, link whole lists, and say what they may lack", () =>
+  withSpans(
+    [
+      ...times(40, (at) =>
+        request("club", 60, { durationMs: at ? 100 : 900, attributes: { roles: ["a", "b"] } }),
+      ),
+      request("club", 60, { name: "wanted", attributes: { roles: ["a", "c"] } }),
+      request("club", 60, { traceState: "ot=th:8", attributes: { plan: "free" } }),
+      ...times(40, (at) => request("crowd", 62, { attributes: { user: Math.max(at, 4) } })),
+    ],
+    async (page) => {
+      const rows = rowsOf(page, "Groups");
+      const caveat = page.getByText("a rare value may be missing");
+      await page.goto(`/services/club?${during(60, 61)}&groupBy=roles`);
+      assert.deepEqual(await foundBy(rows.getByRole("link", { name: '["a","c"]' })), ["wanted"]);
+      const p95 = Number.parseFloat(await rows.first().getByRole("cell").nth(3).innerText());
+      assert.ok(Math.abs(p95 - 100) <= 19, String(p95));
+      assert.equal(await page.locator("#grouped p.soft").count(), 0);
+      await page.goto(`/services/club?${during(60, 61)}&groupBy=plan`);
+      await caveat.waitFor();
+      // A real refusal takes over 10,000 values, and several seconds.
+      const refusal = {
+        status: 400,
+        json: { error: { code: "invalid", message: "too many", limit: "10000 series" } },
+      };
+      await page.route(/query\/series/, (route) => route.fulfill(refusal), { times: 1 });
+      await page.goto(`/services/crowd?${during(62, 63)}&groupBy=user`);
+      await page.getByText("only the most frequent").waitFor();
+      assert.match(await rows.first().innerText(), /^4\s+5\s/);
+    },
+    { expected: /status of 400/ },
+  ));
+
+// Counts and searches filled the gaps differently, p95 had no curve, and two sentences claimed more than was known.
+test("an operation with gaps counts the spans that its links find", () => {
+  const own = ["7", "ann@example.org", "0a1b2c3d-abcd-4abc-8abc-0123456789AB"].map(
+    (id) => `GET /u/${id}`,
+  );
+  const spans = [...own, "GET /u/me", "GET /u/7/cart", "GET /u/7.json"].map((name) =>
+    request("users", 72, {
+      name,
+      durationMs: own.includes(name) ? 100 : 900,
+      parentSpanId: "1".repeat(16),
+    }),
+  );
+  return withSpans(spans, async (page) => {
+    await page.goto(`/operation?service=users&name=GET /u/…&${during(70, 75)}`);
+    assert.deepEqual(await foundBy(page.getByRole("link", { name: "All traces" })), own.toSorted());
+    await page.getByText(`${own.length} calls, of which`).waitFor();
+    await page.getByText("Values as a table").last().click();
+    await page
+      .locator("#series")
+      .getByRole("cell", { name: /^100\sms/ })
+      .waitFor();
+    await rowsOf(page, "Callers").getByText("parent span is missing").waitFor();
+    await page.goto(`/calls?${during(70, 75)}`);
+    await page.getByText(`was found in ${spans.length} traces`).waitFor();
+  });
+});
+
+// The heat map of one service marked the new versions of all.
+test("a heat map marks only the versions of services in its traces", () =>
+  withSpans(
+    times(20, (at) => {
+      const resource = { "service.version": at < 10 ? "1" : "2" };
+      return [
+        ...chain(request("bill", 80 + at), request("tax", 80 + at, { resource })),
+        request("unrelated", 80 + at, { resource }),
+      ];
+    }),
+    async (page) => {
+      await page.goto(`/?service=bill&${during(85, 100)}`);
+      await page.getByText("new: tax 2").waitFor();
+      assert.deepEqual(await page.locator("#plot .release").allTextContents(), ["new: tax 2"]);
+    },
+  ));
