@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { assertHarmless, MARKUP } from "../support/hostile_trace.js";
 import { KIND, newTraceId } from "../support/otlp.js";
 import { setStage } from "../support/stage.js";
 import { spanId } from "../support/traces.js";
@@ -134,5 +135,55 @@ test("each form of messages becomes a conversation, and cut JSON stays an attrib
         "Calls find(7)",
       ]);
       await page.getByText('[{"type":"te', { exact: true }).waitFor();
+    }
+  }));
+
+test("structured messages read the same as maps and as JSON, and their markup stays text", () =>
+  stage.withPage(async (page) => {
+    const [query, rows] = [{ text: MARKUP, limit: 3, share: 1e-7 }, [{ id: 7, isOpen: false }]];
+    const refusal = { role: "assistant", parts: [], finish_reason: "content_filter" };
+    const input = [
+      {
+        role: MARKUP,
+        parts: [
+          { type: "text", content: MARKUP },
+          { type: "blob", mime_type: "image/png", content: "AAAA" },
+        ],
+      },
+      { role: "assistant", parts: [{ type: "tool_call", name: "find", arguments: query }] },
+      { role: "tool", parts: [{ type: "tool_call_response", response: rows }] },
+    ];
+    const output = [
+      {
+        role: "assistant",
+        parts: [
+          { type: "reasoning", content },
+          { type: "tool_call", name: "stop" },
+        ],
+      },
+      refusal,
+    ];
+    const forms = [
+      (list) => list,
+      JSON.stringify,
+      (list) => list.map((one) => JSON.stringify(one)),
+    ];
+    for (const form of forms) {
+      const traceId = newTraceId();
+      const attributes = {
+        "gen_ai.input.messages": form(input),
+        "gen_ai.output.messages": form(output),
+      };
+      await stage.send([{ traceId, name: "chat", attributes }]);
+      await page.goto(`/trace/${traceId}`);
+      await page.getByRole("list", { name: "Conversation" }).waitFor();
+      assert.deepEqual(await page.locator(".messages li > *").allTextContents(), [
+        ...[MARKUP, `${MARKUP}\n(image/png)`],
+        ...["assistant", `Calls find(${JSON.stringify(query)})`],
+        ...["tool", JSON.stringify(rows)],
+        ...["assistant", `Reasoning: ${content}\nCalls stop()`],
+        ...["assistant", `(no content: ${refusal.finish_reason})`],
+      ]);
+      await assertHarmless(page);
     }
   }));

@@ -103,7 +103,7 @@ function plain(value) {
   if (value?.bytesValue !== undefined) return `base64:${value.bytesValue}`;
   if (value?.intValue !== undefined || value?.doubleValue !== undefined) {
     const text = plainText(value) ?? "";
-    return Number.isSafeInteger(Number(text)) || text.includes(".") ? Number(text) : text;
+    return Number.isSafeInteger(Number(text)) || /[.e]/.test(text) ? Number(text) : text;
   }
   return value?.boolValue ?? plainText(value);
 }

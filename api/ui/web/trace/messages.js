@@ -78,12 +78,15 @@ function nested(pairs, skip) {
  * @returns {Message[]}
  */
 function message(sent, role) {
-  const body = parsed(sent?.message) ?? sent ?? "";
+  // An SDK without maps in attributes may send each message as JSON.
+  const body =
+    parsed(sent)?.role && !sent.message ? parsed(sent) : (parsed(sent?.message) ?? sent ?? "");
   // JSON in the content is a list of parts, or else data that is shown as it was sent.
   const content = parsed(body.content)?.[0]?.type ? parsed(body.content) : body.content;
   const isBare = typeof body === "string" || Array.isArray(body);
   const parts = isBare ? [body] : [body.parts, body.contents ?? content, parsed(body.tool_calls)];
-  const text = parts.flat().map(partText).filter(Boolean).join("\n");
+  const lack = body.finish_reason && `(no content: ${asText(body.finish_reason)})`;
+  const text = parts.flat().map(partText).filter(Boolean).join("\n") || lack;
   return text ? [{ role: asText(body.role ?? role), text }] : [];
 }
 
