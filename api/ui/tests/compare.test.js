@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { flush } from "./support/counts.js";
+import { chain, flush } from "./support/counts.js";
 import { order, spansOf } from "./support/flask_shop.js";
 import { newTraceId } from "./support/otlp.js";
 import { setStage } from "./support/stage.js";
@@ -69,4 +69,34 @@ test("the version before is offered, and the time range stays", () =>
     await page.getByText("B ran on desk v3. A is a usual trace of version v2.").waitFor();
     await page.getByText("Trace A desk search 200 ms").waitFor();
     assert.match(page.url(), /last=6h/);
+  }));
+
+test("a click selects a row, whose names then lead to their pages, also in another namespace", () =>
+  stage.withPage(async (page) => {
+    const spans = chain(
+      { resource: { "service.namespace": "front" } },
+      { service: "mail", name: "inbox.7.read", resource: { "service.namespace": "back" } },
+    );
+    const { traceId, name } = spans[1];
+    await stage.send(spans);
+    await flush(stage.programs[0]);
+    for (const path of [`/trace/${traceId}?`, `/compare?a=${traceId}&b=${traceId}&`]) {
+      await page.goto(`${path}namespace=front`);
+      const [grid, selected] = [
+        page.getByRole("treegrid"),
+        page.getByRole("row", { selected: true }),
+      ];
+      await selected.waitFor();
+      if (path.startsWith("/compare")) await page.keyboard.press("ArrowRight");
+      await grid.getByText("inbox").dblclick();
+      assert.equal(await grid.getByRole("link").count(), 2);
+      await selected.getByRole("link", { name: name.slice(0, 5) }).click();
+      await page.getByRole("button", { name: "Show it in namespace back" }).click();
+      await page.getByText(/^1 call, /).waitFor();
+    }
+    await page.goto("/services/mail?namespace=front");
+    await page.getByText("This service has no spans in namespace front.").waitFor();
+    await page.goto("/?service=mail&namespace=front");
+    await page.getByRole("button", { name: "Search all environments" }).click();
+    await page.locator(`#list a[href*="${traceId}"]`).first().waitFor();
   }));

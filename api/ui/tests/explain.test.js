@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { violations } from "./support/accessibility.js";
-import { flush } from "./support/counts.js";
+import { chain, flush } from "./support/counts.js";
 import { KIND, newTraceId } from "./support/otlp.js";
 import { traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
@@ -35,8 +35,20 @@ function request(number) {
 }
 
 const spans = Array.from({ length: 2 * TRACES }, (_, number) => request(number)).flat();
+/** Earlier, both hops from `gate` become slow, and its operation `sweep` vanishes. */
+const hops = Array.from({ length: 2 * TRACES }, (_, number) => {
+  const startMs = BEGIN + (number / TRACES - 20) * PERIOD_MS;
+  const gate = { service: "gate", startMs, durationMs: number < TRACES ? 12 : 100 };
+  const calls = ["left", "right"].flatMap((service) =>
+    chain(
+      { ...gate, name: `call ${service}`, kind: KIND.client },
+      { service, name: `GET /${service}`, kind: KIND.server, startMs: startMs + 1, durationMs: 10 },
+    ),
+  );
+  return number < TRACES ? [...calls, { ...gate, name: "sweep" }] : calls;
+}).flat();
 const stage = setStage({
-  spans,
+  spans: [...spans, ...hops],
   policy: "decision: {idle: 100ms}\npolicies: [{name: all, type: always_sample}]",
 });
 const CAUSE = `stock: POST /reserve calls ${QUERY} 15 times, was 1, in version 2`;
@@ -95,4 +107,14 @@ test("the address holds the periods that are chosen or dragged", () =>
     await page.waitForURL(/baselineTo/);
     assert.ok(Math.abs(time("from") - Date.parse(at(0.5))) <= 2000, page.url());
     assert.deepEqual([time("baselineTo"), time("to")], [time("from"), time("from") + PERIOD_MS]);
+  }));
+
+test("a slow hop leads to the operation of its callee, and a vanished operation to its calls", () =>
+  stage.withPage(async (page) => {
+    await page.goto(`/explain?from=${at(-19)}&to=${at(-18)}`);
+    const cause = page.getByText("gate: the hop from gate to GET /left").locator("..");
+    const href = await cause.getByText("Charts of the operation").getAttribute("href");
+    assert.match(href, /service=left&name=GET\+\/left&/);
+    await page.getByLabel("Root operations").getByRole("link", { name: "sweep" }).click();
+    await page.getByText(`${TRACES} calls, `).waitFor();
   }));

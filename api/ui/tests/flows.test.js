@@ -73,10 +73,17 @@ test("a trace names its neighbours, and leads to its flow", () =>
     const rows = page.locator("#trace-rows tr");
     await rows.first().waitFor();
     assert.deepEqual(await rows.getByRole("rowheader").allTextContents(), [
-      "shop POST /orders",
-      "✗ mail process order",
-      "audit record",
+      `${order.traceId.slice(0, 8)} shop POST /orders`,
+      `${mail.traceId.slice(0, 8)} ✗ mail process order`,
+      `${flow.audit.traceId.slice(0, 8)} audit record`,
     ]);
+    for (const [place, name, href] of [
+      [rows, mail.traceId.slice(0, 8), `/trace/${mail.traceId}`],
+      [rows, "record", "/operation?service=audit&name=record"],
+      [page.locator("#handovers"), "audit", "/services/audit"],
+    ]) {
+      assert.equal(await place.getByRole("link", { name }).first().getAttribute("href"), href);
+    }
     await untilBars(page, 0.3, 0.5);
     assert.equal(await page.locator(".wait").count(), 2);
     await page.getByRole("button", { name: "True scale" }).click();

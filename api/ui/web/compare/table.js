@@ -2,8 +2,10 @@
 
 import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
 import { count, counted, duration } from "../lib/format.js";
+import { placeLinks } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
-import { shapeOf, Tree } from "../lib/tree.js";
+import { followsLink, shapeOf, Tree } from "../lib/tree.js";
+import { around } from "../trace/range.js";
 
 /** @typedef {import("../lib/types.js").Schemas} Schemas */
 /** @typedef {Schemas["TraceComparison"]} Comparison */
@@ -59,6 +61,7 @@ export class Table {
 
   /** @param {MouseEvent} event */
   click(event) {
+    if (followsLink(event)) return;
     const element = event.target instanceof Element ? event.target.closest("[data-row]") : null;
     if (!(element instanceof HTMLElement)) return;
     const row = Number(element.dataset.row);
@@ -96,6 +99,7 @@ export class Table {
     const text = `${counted(more, "more row")}: fold others to see them.`;
     const rest =
       more > 0 ? element("div", { role: "row" }, element("p", { role: "gridcell" }, text)) : null;
+    if (byId("rows").querySelector(":focus")) byId("rows").focus({ preventScroll: true });
     fill(byId("rows"), head, ...rows, rest);
     byId("rows").setAttribute("aria-activedescendant", `row-${selected}`);
   }
@@ -108,14 +112,20 @@ export class Table {
     const isClosed = this.tree.isClosed[at] === 1;
     const mark = hasChildren ? (isClosed ? "+" : "−") : "";
     const hasFailed = (a?.errors ?? 0) + (b?.errors ?? 0) > 0;
+    let [owner, operation] = [service, name].map((text) => foreign(oneLine(text)));
+    // A click on another row selects it.
+    if (at === this.tree.selected) {
+      [owner, , operation] = placeLinks(service, name, true);
+      around(this.comparison[b ? "b" : "a"], [owner, operation]);
+    }
     const title = element(
       "div",
       { class: "name", role: "gridcell" },
       element("span", { class: "fold", "aria-hidden": "true" }, mark),
       hasFailed ? element("span", { class: "error" }, "✗ ") : null,
-      element("b", {}, foreign(oneLine(service))),
+      element("b", {}, owner),
       " ",
-      foreign(oneLine(name)),
+      operation,
     );
     title.style.setProperty("--depth", String(Math.min(depth, MAX_INDENT)));
     const cell = (/** @type {string} */ className, /** @type {string} */ text) =>

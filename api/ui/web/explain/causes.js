@@ -3,7 +3,7 @@
 import { address, parameters } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
-import { groupsPage, operationPage, serviceLink } from "../lib/links.js";
+import { during, groupsPage, operationPage, serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 
 /** @param {import("./types.js").Explanation} answer */
@@ -32,6 +32,9 @@ function described(cause, answer) {
   const search = { from, to, include: withDropped ? "dropped" : null, selected: "all" };
   const key = attributes.at(0)?.key;
   const isNamed = operation !== "(new or rare operations)";
+  // A hop has the operation of its callee, also when the caller is blamed.
+  const owner =
+    (summary.startsWith(`${service}: the hop from ${service} to `) && cause.peer) || service;
   const targets = {
     "Open a trace": example && spanAddress(example.traceId, example.spanId, example.kind),
     "Its last traces":
@@ -42,19 +45,19 @@ function described(cause, answer) {
       example &&
       baselineExample &&
       address("/compare", { a: baselineExample.traceId, b: example.traceId }),
-    [`Group by ${oneLine(key ?? "")}`]: key && isNamed && groupsPage(service, operation, key),
+    [`Group by ${oneLine(key ?? "")}`]: key && isNamed && groupsPage(owner, operation, key),
     "Charts of the operation":
-      isNamed && parameters().get("name") !== operation && operationPage(service, operation),
+      isNamed && parameters().get("name") !== operation && operationPage(owner, operation),
   };
   const links = Object.entries(targets).map(([text, href]) =>
     href ? element("a", { href }, text) : null,
   );
+  const name = serviceLink(service);
+  if (cause.kind === "silent") {
+    const pages = links.filter((link) => link?.pathname.endsWith("/operation"));
+    during(answer.baseline.from, answer.period.to, [name, ...pages]);
+  }
   // The sentence begins with its service.
-  const sentence = element(
-    "p",
-    { class: "cause" },
-    serviceLink(service),
-    foreign(summary.slice(service.length)),
-  );
+  const sentence = element("p", { class: "cause" }, name, foreign(summary.slice(service.length)));
   return element("div", {}, sentence, element("p", { class: "leads" }, ...links));
 }

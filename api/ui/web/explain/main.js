@@ -5,6 +5,7 @@ import { here, parameters } from "../lib/address.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, sentence, ZONE } from "../lib/format.js";
+import { during } from "../lib/links.js";
 
 import { stamp } from "../search/series/scale.js";
 import { causeItems } from "./causes.js";
@@ -70,6 +71,8 @@ async function draw(reading) {
   const narrowed = (/** @type {Record<string, string>} */ to) =>
     here({ ...Object.fromEntries(query), ...to });
   fill(byId("operations"), ...operationTable(answer.operations, narrowed));
+  const vanished = document.querySelectorAll("th:has(.vanished) a");
+  during(answer.baseline.from, answer.period.to, [...vanished]);
   return `Compared ${side(answer.period)} with ${side(answer.baseline)}, in ${ZONE}.${answer.isCut ? CUT : ""}`;
 }
 

@@ -132,27 +132,23 @@ export function operationTable(operations, narrowed) {
   const lines = operations.map((row) => {
     const { service, operation } = row;
     return line(
-      [
-        element(
-          "a",
-          { href: narrowed({ service, operation }) },
-          foreign(oneLine(`${service} ${operation}`)),
-        ),
-        novelty(row),
-      ],
+      [...placeLinks(service, operation), novelty(row)],
       both(row, ({ rate }) => NUMBER.format(rate)),
       both(row, ({ errorShare }) => percent(errorShare)),
       both(row, ({ meanMs }) => time(meanMs)),
+      element("a", { href: narrowed({ service, operation }) }, "Only this"),
     );
   });
   return lines.length > 0
-    ? table("Root operations", ["Operation", "Requests/s", "Failed", "Mean"], lines)
+    ? table("Root operations", ["Operation", "Requests/s", "Failed", "Mean", "Explain"], lines)
     : [];
 }
 
 /** @param {import("./types.js").Compared<unknown>} row */
 function novelty({ before, after }) {
-  return before && after ? null : element("b", {}, after ? " new " : " vanished ");
+  return before && after
+    ? null
+    : element("b", { class: !after && "vanished" }, after ? " new " : " vanished ");
 }
 
 /**

@@ -1,4 +1,4 @@
-// The names of the traces of a flow, for its page and for the trace page.
+// The names of the traces of a flow, for the trace page.
 
 import { address } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";

@@ -3,7 +3,9 @@
 import { address } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
-import { traceLink } from "./names.js";
+import { placeLinks, serviceLink } from "../lib/links.js";
+import { guessedRoot } from "../lib/root.js";
+import { around } from "../trace/range.js";
 
 /** @typedef {import("./layout.js").Row} Row */
 /** @typedef {import("./layout.js").Wait} Wait */
@@ -30,7 +32,7 @@ export function traceRows({ rows, waits }, scale) {
     return element(
       "tr",
       { "aria-current": trace.distance === 0 && "true" },
-      element("th", { scope: "row" }, traceLink(trace)),
+      heading(trace),
       element("td", { class: "soft" }, place(trace)),
       element("td", { class: trace.state === "kept" ? "soft" : null }, trace.state),
       element("td", { class: "number soft" }, bar ? duration(bar.from) : ""),
@@ -38,6 +40,29 @@ export function traceRows({ rows, waits }, scale) {
       element("td", { class: "drawn" }, tracks[row]),
     );
   });
+}
+
+/**
+ * @param {string} traceId
+ * @param {string} [span] the one to select
+ */
+function idLink(traceId, span) {
+  const href = address(`/trace/${traceId}`, { span });
+  return element("a", { href, class: "value", title: "Open the trace" }, traceId.slice(0, 8));
+}
+
+/** @param {import("./types.js").FlowTrace} trace */
+function heading(trace) {
+  const { traceId, rootService, rootOperation = "", rootIsGuessed, errorCount } = trace;
+  return element(
+    "th",
+    { scope: "row", title: rootService && oneLine(`${rootService} ${rootOperation}`) },
+    idLink(traceId),
+    " ",
+    errorCount ? element("span", { class: "error" }, "✗ ") : null,
+    ...(rootIsGuessed ? [guessedRoot(), " "] : []),
+    ...(rootService ? around(trace, placeLinks(rootService, rootOperation)) : []),
+  );
 }
 
 /**
@@ -75,23 +100,23 @@ function waitLines({ from, to, fromRow, toRow }, row, scale) {
  */
 export function handoverRow({ from, to, via, queue, waitMs }, traces) {
   const end = (/** @type {import("./types.js").End} */ { traceId, spanId, service }) => {
-    const href = address(`/trace/${traceId}`, { span: spanId });
-    const isAbsent = traces.get(traceId)?.state === "absent";
-    const name = service ? oneLine(service) : isAbsent ? "absent trace" : "span not found";
+    const trace = traces.get(traceId);
+    const lack = trace?.state === "absent" ? "absent trace" : "span not found";
+    const [name] = service ? around(trace ?? {}, [serviceLink(service)]) : [lack];
     return element(
-      "a",
-      { href, title: name },
-      element("span", { class: "value" }, traceId.slice(0, 8)),
+      "td",
+      { title: service && oneLine(service) },
+      idLink(traceId, spanId),
       " ",
-      foreign(name),
+      name,
     );
   };
   const name = queue ? oneLine(queue) : "";
   return element(
     "tr",
     {},
-    element("td", {}, end(from)),
-    element("td", {}, end(to)),
+    end(from),
+    end(to),
     element("td", { title: name || null }, foreign(name)),
     element("td", { class: "number" }, waitMs === null ? "unknown" : duration(waitMs * 1e6)),
     element("td", { class: "soft" }, via),

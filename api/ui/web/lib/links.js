@@ -30,9 +30,11 @@ export function serviceLink(name) {
  * The names of a service and of its operation, each as a link to its page.
  * @param {string} service
  * @param {string} name
+ * @param {boolean} [isFolded] whether the name has `.{}` in place of numbers
+ * @returns {[HTMLAnchorElement, string, HTMLAnchorElement]}
  */
-export function placeLinks(service, name) {
-  const href = operationPage(service, name);
+export function placeLinks(service, name, isFolded) {
+  const href = operationPage(service, isFolded ? name.replaceAll(".{}", ".…") : name);
   return [
     serviceLink(service),
     " ",
@@ -48,3 +50,22 @@ export function placeLinks(service, name) {
  */
 export const groupsPage = (service, name, key) =>
   address("/operation", { service, name, groupBy: key });
+
+/**
+ * Gives links another time range than that of this page.
+ * @template Part
+ * @param {string} from
+ * @param {string} to
+ * @param {Part[]} parts links, and the texts between them
+ */
+export function during(from, to, parts) {
+  for (const link of parts) {
+    if (!(link instanceof HTMLAnchorElement)) continue;
+    const query = new URLSearchParams(link.search);
+    query.delete("last");
+    query.set("from", from);
+    query.set("to", to);
+    link.search = String(query);
+  }
+  return parts;
+}

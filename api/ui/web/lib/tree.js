@@ -121,3 +121,12 @@ export class Tree {
     else this.move(1);
   }
 }
+
+/**
+ * Whether a click follows a link of the selected row. A double click does not, because its first half made the link.
+ * @param {MouseEvent} event
+ */
+export function followsLink(event) {
+  if (event.detail > 1) event.preventDefault();
+  return event.detail < 2 && event.target instanceof Element && event.target.closest("a") !== null;
+}

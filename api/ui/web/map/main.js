@@ -6,8 +6,9 @@ import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
 import { chosenParts, partChoices } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
 import { parameters } from "../lib/address.js";
-import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import { byId, element, fill } from "../lib/dom.js";
 import { count, counted } from "../lib/format.js";
+import { serviceLink } from "../lib/links.js";
 import { drawing } from "./drawing.js";
 import { choose } from "./layout.js";
 
@@ -46,7 +47,7 @@ async function draw(reading) {
 function drawFocus(focus) {
   byId("focus").hidden = focus === null;
   if (focus === null) return;
-  fill(byId("title"), "Map around ", foreign(oneLine(focus)));
+  fill(byId("title"), "Map around ", serviceLink(focus));
   fill(
     byId("focus"),
     element("a", { href: mapAddress() }, "Whole map"),

@@ -1,7 +1,9 @@
 // Gives the services of a trace their colours.
 
-import { element, foreign, oneLine } from "../lib/dom.js";
+import { element, oneLine } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { serviceLink } from "../lib/links.js";
+import { around } from "./range.js";
 
 /** The colours `--service-N` of the style sheet. People cannot tell many more apart. */
 const COLOURS = 8;
@@ -35,9 +37,11 @@ export class Colours {
     return this.given.has(service) ? `--service-${this.given.get(service)}` : "--bar";
   }
 
-  legend() {
+  /** @param {Parameters<typeof around>[0]} trace */
+  legend(trace) {
     const item = (/** @type {number} */ service, /** @type {string} */ name) => {
-      const node = element("li", { title: name }, foreign(name));
+      const parts = service < 0 ? [name] : around(trace, [serviceLink(this.names[service])]);
+      const node = element("li", { title: name }, ...parts);
       node.style.setProperty("--service", `var(${this.variable(service)})`);
       return node;
     };

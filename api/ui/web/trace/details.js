@@ -4,7 +4,7 @@ import { address } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
 import { element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, counted, duration } from "../lib/format.js";
-import { operationPage, serviceLink } from "../lib/links.js";
+import { placeLinks } from "../lib/links.js";
 import { KINDS } from "../lib/span.js";
 import { breakable, plainText, textNode } from "../lib/values.js";
 import { attributeNodes, copyButton, pairs, section, waysFrom } from "./attributes.js";
@@ -89,12 +89,9 @@ function summary(outline, row) {
     ];
   }
   const operation = outline.spanName(row);
-  const pattern = outline.has(row, FOLD) ? operation.replaceAll(".{}", ".…") : operation;
-  const href = operationPage(outline.serviceName(row), pattern);
-  const [service, name] = around(outline.head, [
-    serviceLink(outline.serviceName(row)),
-    element("a", { class: "named", href }, breakable(oneLine(operation))),
-  ]);
+  const [service, , name] = placeLinks(outline.serviceName(row), operation, outline.has(row, FOLD));
+  around(outline.head, [service, name]);
+  fill(name, breakable(oneLine(operation)));
   const mark = outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null;
   const title = element("h2", {}, mark, name);
   const fold = outline.folds.get(row);

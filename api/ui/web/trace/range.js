@@ -1,6 +1,7 @@
 // Links from a trace lead to a time range that contains it.
 
 import { parameters } from "../lib/address.js";
+import { during } from "../lib/links.js";
 
 const MINUTE_MS = 60_000;
 const MARGIN_MS = 10 * MINUTE_MS;
@@ -26,13 +27,10 @@ function isInRange(time) {
 export function around({ startTime = "", durationNanos = 0 }, parts) {
   const start = Date.parse(startTime);
   if (!start || isInRange(start)) return parts;
-  for (const link of parts) {
-    if (!(link instanceof HTMLAnchorElement)) continue;
-    const query = new URLSearchParams(link.search);
-    query.delete("last");
-    query.set("from", new Date(start - MARGIN_MS).toISOString());
-    query.set("to", new Date(start + durationNanos / 1e6 + MARGIN_MS).toISOString());
-    link.search = String(query);
-  }
-  return parts;
+  const end = start + durationNanos / 1e6;
+  return during(
+    new Date(start - MARGIN_MS).toISOString(),
+    new Date(end + MARGIN_MS).toISOString(),
+    parts,
+  );
 }

@@ -2,9 +2,11 @@
 
 import { element, fill, foreign, oneLine } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
+import { placeLinks } from "../lib/links.js";
 import { Scale } from "../time/scale.js";
 import { MAX_INDENT } from "./branches.js";
 import { CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
+import { around } from "./range.js";
 
 /** Extra rows above and below the visible ones, so that scrolling shows no gap. */
 const SPARE = 8;
@@ -181,7 +183,7 @@ class Row {
     this.name.style.setProperty("--depth", String(Math.min(outline.shape.depth[row], MAX_INDENT)));
     node.style.setProperty("--branches", tree.branches.background(row, hasChildren && !isClosed));
     node.style.setProperty("--service", `var(${outline.colours.variable(outline.service[row])})`);
-    fill(this.label, ...label(outline, row));
+    fill(this.label, ...label(outline, row, row === tree.selected));
     this.label.title = this.label.textContent;
     this.took.textContent = outline.has(row, FOLD)
       ? duration(outline.folds.get(row)?.total ?? 0)
@@ -228,23 +230,32 @@ function ownPath({ path }, row) {
 /**
  * @param {import("./outline.js").Outline} outline
  * @param {number} row
+ * @param {boolean} isSelected
  * @returns {import("../lib/dom.js").Child[]}
  */
-function label(outline, row) {
+function label(outline, row, isSelected) {
   if (outline.has(row, MISSING)) {
     const id = outline.id(row).slice(0, 4);
     const reason = outline.head.cutBy ? "may have been cut" : "was never received";
     return [element("span", { class: "service" }, "missing"), ` ${id}… ${reason}`];
   }
-  const service = oneLine(outline.serviceName(row));
   const fold = outline.folds.get(row);
+  const names = /** @type {const} */ ([outline.serviceName(row), outline.spanName(row)]);
+  let [service, name] = names.map((text) => foreign(oneLine(text)));
+  // A click on another row selects it, and one on a selected fold opens it.
+  if (isSelected && !fold) {
+    [service, , name] = placeLinks(...names);
+    // Scrolling replaces these elements, so the keyboard uses the same links in the details.
+    for (const link of around(outline.head, [service, name])) link.tabIndex = -1;
+  }
+  service.classList.add("service");
   const call = outline.callLabel(row);
   const retry = retryText(outline, row);
   return [
     outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null,
-    outline.namesService(row) ? foreign(service, "service") : null,
+    outline.namesService(row) ? service : null,
     outline.namesService(row) ? " " : null,
-    foreign(oneLine(outline.spanName(row))),
+    name,
     fold ? ` × ${count(fold.count)}` : null,
     outline.has(row, EARLY)
       ? element("span", { class: "mark" }, " starts before its caller")

@@ -5,6 +5,7 @@ import { copy } from "../lib/clipboard.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { listen } from "../lib/keys.js";
+import { followsLink } from "../lib/tree.js";
 import { Details } from "./details.js";
 import { Divider } from "./divider.js";
 import { Finding } from "./finding.js";
@@ -56,7 +57,7 @@ export class View {
     this.tree.select(found >= 0 ? found : (outline.head.firstError?.row ?? 0));
     this.timeline.show(outline);
     this.drawHead();
-    fill(byId("services"), ...outline.colours.legend());
+    fill(byId("services"), ...outline.colours.legend(outline.head));
     this.details.forget();
     // After a refresh, keep the scroll position instead of returning to the selected row.
     if (before) this.rows.draw();
@@ -144,6 +145,7 @@ export class View {
 
   /** @param {MouseEvent} event */
   click(event) {
+    if (followsLink(event)) return;
     if (!(event.target instanceof Element) || !this.tree) return;
     const element = event.target.closest(".row");
     if (!(element instanceof HTMLElement)) return;
