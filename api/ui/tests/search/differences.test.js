@@ -28,3 +28,32 @@ test("what failed traces have in common is one click away", () =>
     assert.equal(await traces(page).count(), FAILED);
     await queryLike(page, /service\.version = "?2\.4\.1/);
   }));
+
+test("estimates read as such, and a few traces give none", () =>
+  stage.withPage(async (page) => {
+    const estimate = { traces: 9180, failed: 9157, isEstimate: true, examined: 30 };
+    await page.route(/traces\/(distribution|differences)/, async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, ...estimate, failuresAreExact: false } });
+    });
+    await page.goto("/");
+    await page.getByRole("heading", { name: "about 9,200 failed of about 9,200 traces" }).waitFor();
+    await page.getByRole("img", { name: "about 9,200 failed" }).waitFor();
+    await page.getByText("estimated from").waitFor();
+    estimate.examined = 29;
+    await page.reload();
+    await page.getByText("Only 29 traces were kept, too few to estimate all").waitFor();
+    await page.getByRole("list", { name: "Failures" }).waitFor();
+    assert.doesNotMatch(await page.locator("#overview").ariaSnapshot(), /about|≈|9,\d{3}/);
+  }));
+
+test("the advice names no selection that is already chosen", () =>
+  stage.withPage(async (page) => {
+    await stage.send([
+      { service: "cron", name: "sweep", error: "no disk", startMs: Date.now() - 5000 },
+    ]);
+    await page.goto("/?service=cron");
+    await page.getByText("drag over the chart, or choose “Slow”.").waitFor();
+    await page.getByRole("button", { name: "All", exact: true }).click();
+    await page.getByText("or choose “Failed” or “Slow”.").waitFor();
+  }));

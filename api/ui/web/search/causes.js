@@ -13,7 +13,7 @@ import {
 } from "../lib/format.js";
 import { operationPage, placeLinks, serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
-import { finding, folding } from "./findings.js";
+import { finding, folding, totals } from "./findings.js";
 
 /** @typedef {import("./types.js").Narrow} Narrow */
 /** @typedef {import("../lib/dom.js").Child} Child */
@@ -24,12 +24,14 @@ const LOOP_ENTRIES = 1;
 
 /**
  * @param {import("./types.js").Differences} answer
- * @param {boolean} isEstimate whether the numbers of traces are estimates
+ * @param {import("../lib/types.js").Distribution} distribution
  * @param {Narrow} narrow
  */
-export function drawCauses(answer, isEstimate, narrow) {
+export function drawCauses(answer, distribution, narrow) {
+  const { isEstimate } = distribution;
+  const areFew = Boolean(totals(distribution).tooFew);
   const isExact = answer.failuresAreExact;
-  const failures = answer.failures.map((group) => failure(group, isExact, narrow));
+  const failures = answer.failures.map((group) => failure(group, isExact, areFew, narrow));
   const loops = answer.repeats.map((call) => loop(call, narrow));
   // The further operations may include traces of the named ones.
   const hasFurther = answer.operations.some(({ service }) => !service);
@@ -40,17 +42,19 @@ export function drawCauses(answer, isEstimate, narrow) {
     (sum, one) => sum + (listed.includes(one) ? 0 : one.selected),
     0,
   );
-  const roots = listed.map((one) => root(one, isEstimate || hasFurther, narrow));
+  const roots = listed.map((one) => root(one, isEstimate || hasFurther, areFew, narrow));
   const shownLoops = Math.min(loops.length, LOOP_ENTRIES);
   const shownFailures = Math.min(failures.length, ENTRIES - shownLoops);
-  const sample = `estimated from ${counted(answer.selected.read, "trace")}`;
+  const estimated = areFew ? "traces" : `about ${about(rootless)} traces`;
+  const unrooted = isEstimate ? estimated : counted(rootless, "trace");
+  const sample = `${areFew ? "found in" : "estimated from"} ${counted(answer.selected.read, "trace")}`;
   fill(
     byId("causes"),
     part("Failures", isExact ? "" : sample, failures, shownFailures),
     part("Repeated calls", "in any of the traces", loops, shownLoops),
     part(
       "Root operations",
-      rootless > 0 ? `and ${counted(rootless, "trace")} whose root has not arrived` : "",
+      rootless > 0 ? `and ${unrooted} whose root has not arrived` : "",
       roots,
       ENTRIES - shownFailures - shownLoops,
     ),
@@ -96,15 +100,20 @@ function example({ traceId, spanId, kind }, text) {
 /**
  * @param {import("./types.js").FailureGroup} group
  * @param {boolean} isExact
+ * @param {boolean} areFew whether the traces are too few for an estimate
  * @param {Narrow} narrow
  */
-function failure(group, isExact, narrow) {
+function failure(group, isExact, areFew, narrow) {
   const { traces, firstTime } = group;
   const text = oneLine(group.description || "Failed without a message");
   const day = dayOf(firstTime) === dayOf(Date.now()) ? "" : `${dayOf(firstTime)} `;
   const time = `${day}${timeOfDay(firstTime).slice(0, 8)} ${zoneAt(firstTime)}`;
   return entry(
-    element("span", { class: "error" }, isExact ? count(traces) : `≈ ${about(traces)}`),
+    element(
+      "span",
+      { class: "error" },
+      isExact ? count(traces) : areFew ? "✗" : `≈ ${about(traces)}`,
+    ),
     finding(group.query, narrow, text, foreign(text)),
     "in ",
     ...placeLinks(group.service, group.operation),
@@ -138,17 +147,21 @@ function loop(call, narrow) {
 /**
  * @param {import("./types.js").SelectedOperation} operation
  * @param {boolean} isEstimate
+ * @param {boolean} areFew
  * @param {Narrow} narrow
  */
-function root({ service, operation, selected, others, query }, isEstimate, narrow) {
+function root({ service, operation, selected, others, query }, isEstimate, areFew, narrow) {
   const text = service ? `${oneLine(service)} ${oneLine(operation)}` : "further operations";
   const all = selected + others;
   const total = isEstimate ? `about ${about(all)} traces` : counted(all, "trace");
+  const name = finding(query, narrow, text, foreign(text));
+  const charts = service && element("a", { href: operationPage(service, operation) }, "charts");
+  if (areFew) return entry(null, name, charts);
   return entry(
     isEstimate ? `≈ ${about(selected)}` : count(selected),
-    finding(query, narrow, text, foreign(text)),
+    name,
     others === 0 ? "all of its traces" : `${percent(selected / all)} of ${total}`,
     service && " · ",
-    service && element("a", { href: operationPage(service, operation) }, "charts"),
+    charts,
   );
 }

@@ -1,10 +1,10 @@
 // The attributes that distinguish the selected traces from the others.
 
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
-import { about, count, counted, duration, percent, valueText } from "../lib/format.js";
+import { count, counted, duration, percent, valueText } from "../lib/format.js";
 import { serviceLink } from "../lib/links.js";
 import { missing } from "../lib/receipt.js";
-import { finding, folding } from "./findings.js";
+import { finding, folding, totals } from "./findings.js";
 
 /** @typedef {import("./types.js").Difference} Difference */
 /** @typedef {import("./types.js").Differences} Differences */
@@ -28,17 +28,15 @@ const CHOICES = [
  * @param {(selected: string) => void} select
  */
 export function drawSelection(distribution, selected, select) {
-  const { traces, failed, slowMs, isEstimate } = distribution;
-  const total = isEstimate ? `about ${about(traces)} traces` : counted(traces, "trace");
-  const failures = Number.isInteger(failed) ? count(failed) : `about ${about(failed)}`;
+  const { total, failures, tooFew } = totals(distribution);
   /** @type {Record<string, string>} */
   const texts = {
     failed: `${failures} failed of ${total}`,
     outliers: `Slow for their operation, among ${total}`,
-    slow: `The slowest 5 % of ${total}, from ${duration(slowMs * 1e6)} on`,
+    slow: `The slowest 5 % of ${total}, from ${duration(distribution.slowMs * 1e6)} on`,
     all: `${total} in all`,
   };
-  byId("selection").textContent = texts[selected] ?? `The marked part of ${total}`;
+  byId("selection").textContent = tooFew ?? texts[selected] ?? `The marked part of ${total}`;
   fill(byId("uncounted"));
   noteGaps(distribution.receipt);
   const buttons = CHOICES.map(([value, label]) =>
@@ -53,12 +51,13 @@ export function drawSelection(distribution, selected, select) {
 
 /**
  * @param {Differences} answer
+ * @param {string} choice of the selected traces
  * @param {Narrow} narrow
  * @param {(key: string) => void} group
  */
-export function drawDifferences(answer, narrow, group) {
+export function drawDifferences(answer, choice, narrow, group) {
   const place = byId("differences");
-  const note = element("p", { class: "soft" }, basis(answer));
+  const note = element("p", { class: "soft" }, basis(answer, choice));
   noteGaps(answer.receipt);
   const fewest = Math.min(answer.selected.read, answer.others.read);
   if (answer.attributes.length === 0 || fewest < LEAST_TRACES) {
@@ -100,11 +99,18 @@ function noteGaps(receipt) {
 /**
  * Says which traces were compared.
  * @param {Differences} answer
+ * @param {string} choice
  */
-function basis({ selected, others, compared, isEstimate }) {
+function basis({ selected, others, compared, isEstimate, failures }, choice) {
   if (selected.traces === 0) return "";
-  if (others.traces === 0 || (compared === 0 && others.read === 0))
-    return "These are all traces of their operations. Choose “Failed” or “Slow”, or drag over the chart, to compare a part with the rest.";
+  if (others.traces === 0 || (compared === 0 && others.read === 0)) {
+    const further = [
+      choice !== "failed" && failures.length > 0 && "“Failed”",
+      choice !== "outliers" && choice !== "slow" && "“Slow”",
+    ].filter(Boolean);
+    const buttons = further.length > 0 ? `, or choose ${further.join(" or ")}` : "";
+    return `These are all traces of their operations. To compare a part with the rest, drag over the chart${buttons}.`;
+  }
   const read = `${count(selected.read)} selected and ${counted(others.read, "other trace")}`;
   const alone = 1 - compared / selected.traces;
   const rest = alone > 0 ? ` ${percent(alone)} of the selected had none to compare with.` : "";

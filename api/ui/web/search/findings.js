@@ -1,7 +1,24 @@
-// The parts that causes and differences share.
+// The parts that the heat map, causes and differences share.
 
 import { element } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { about, count, counted } from "../lib/format.js";
+
+/** An estimate from fewer traces is not shown. */
+const LEAST_EXAMINED = 30;
+
+/**
+ * The numbers of all and of failed traces as texts. `tooFew` is the sentence that must replace them, if any.
+ * @param {import("../lib/types.js").Distribution} distribution
+ */
+export function totals({ traces, failed, isEstimate, examined = Infinity, readShare }) {
+  if (!isEstimate) return { total: counted(traces, "trace"), failures: count(failed) };
+  const basis = `${counted(examined, "trace")} ${examined === 1 ? "was" : "were"} ${readShare ? "examined" : "kept"}`;
+  return {
+    total: `about ${about(traces)} traces`,
+    failures: `about ${about(failed)}`,
+    tooFew: examined < LEAST_EXAMINED ? `Only ${basis}, too few to estimate all` : null,
+  };
+}
 
 /**
  * The name of a finding. With a query it is a button that shows its traces.

@@ -3,7 +3,8 @@
 import { markReleases } from "../counts/releases.js";
 import { parameters } from "../lib/address.js";
 import { byId, element, fill } from "../lib/dom.js";
-import { about, count, counted, dayOf, timeOfDay, zoneAt } from "../lib/format.js";
+import { dayOf, timeOfDay, zoneAt } from "../lib/format.js";
+import { totals } from "./findings.js";
 import { Query } from "./query.js";
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
@@ -49,7 +50,7 @@ export class HeatMap {
   draw(distribution, selected) {
     this.shown = distribution;
     this.selected = selected;
-    const { rowsMs, traces, failed, isEstimate } = distribution;
+    const { rowsMs } = distribution;
     const labels = rowsMs.map((lower, row) => {
       const isDecade = Math.abs(Math.log10(lower) - Math.round(Math.log10(lower))) < 0.01;
       if (!isDecade) return null;
@@ -69,8 +70,11 @@ export class HeatMap {
         `${isDated ? `${dayOf(at).slice(5)} ` : ""}${timeOfDay(at).slice(0, 5)} ${zoneAt(at)}`,
     );
     fill(byId("times"), ...times.map((time) => element("span", {}, time)));
-    const total = isEstimate ? `about ${about(traces)} traces` : counted(traces, "trace");
-    const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]}`;
+    const { total, failures, tooFew } = totals(distribution);
+    const figures = tooFew
+      ? "Traces by time and duration"
+      : `${total} by time and duration, ${failures} failed`;
+    const text = `${figures}; times from ${times[0]} to ${times[2]}`;
     this.canvas.setAttribute("aria-label", text);
     const from = Date.parse(distribution.from);
     const query = new Query(parameters());

@@ -1,12 +1,13 @@
 // The answer to a search: the traces, when they occurred, and what they have in common.
 
 import { whatChanged } from "../explain/link.js";
-import { address } from "../lib/address.js";
+import { address, scope } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, prose } from "../lib/dom.js";
 import { dayOf, sentence, timeOfDay, ZONE } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
+import { scopeButton } from "../lib/scope.js";
 import { drawCauses } from "./causes.js";
 import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
@@ -132,7 +133,7 @@ export class Traces {
    * @param {URLSearchParams} surveyed
    * @param {Distribution} distribution
    */
-  async compare(selected, signal, surveyed, { isEstimate }) {
+  async compare(selected, signal, surveyed, distribution) {
     fill(byId("causes"), element("p", { class: "soft" }, "Comparing…"));
     this.restorePlace();
     const query = new URLSearchParams(surveyed);
@@ -147,10 +148,11 @@ export class Traces {
       this.page.query.selected = next ?? selected;
       this.page.replace(q, baseline ?? (own || null));
     };
-    drawCauses(answer, isEstimate, narrow);
+    drawCauses(answer, distribution, narrow);
     // All traces with a value are of interest if it makes them slow, and not only the slowest of them.
     drawDifferences(
       answer,
+      selected,
       (q) => narrow(q, selected === "outliers" ? "all" : selected),
       (groupBy) => this.page.change({ groupBy }),
     );
@@ -230,6 +232,8 @@ export class Traces {
       ? " Sampling has kept only some traces, so the counts are estimates."
       : "";
     fill(byId("receipt"), prose(lacking ?? end), sample, fromArchives(answer.receipt));
+    if (isEmpty && Object.keys(scope()).length > 0)
+      byId("receipt").append(" ", scopeButton("Search all environments and namespaces"));
     if (isEmpty && !this.page.query.hasDropped) {
       const include = () => {
         this.page.query.hasDropped = true;
