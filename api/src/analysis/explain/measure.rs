@@ -19,6 +19,8 @@ const LESSER_FAILURE: f64 = 0.5;
 const CANCELLING_NANOS: i64 = 20_000_000;
 /// The weight of a span that nothing has waited for, in the mean time of its trace. Of parallel calls the last one counts.
 const UNAWAITED_WEIGHT: f64 = 0.001;
+/// The most spans between an attempt and the span that retries it.
+const MOST_WRAPPERS: usize = 8;
 
 /// What the spans around a span say about it.
 #[derive(Clone, Copy, Default)]
@@ -37,8 +39,8 @@ pub(super) struct Context<'a> {
     has_failure_below: bool,
     /// It only reports the failure of its server, as the span does in which ASGI sends the status.
     is_echo: bool,
-    /// It has retried a call, so its own time has the pauses between the attempts.
-    has_retried: bool,
+    /// The part of its own time in which it waited to retry a call.
+    paused_nanos: i64,
     /// Whether its last child has a failure. Then it may have left out further calls.
     has_broken_off: Option<bool>,
 }
@@ -278,8 +280,17 @@ impl Measured<'_> {
             let has_failure = step.span.is_error && !self.contexts[at].is_echo
                 || self.contexts[at].has_failure_below;
             let Some(parent) = step.parent else { continue };
+            if let Some(turn) = step.attempt.filter(|_| step.waiter.is_some()) {
+                // Each attempt may have spans around it, which begin after the pause.
+                let began = step.start.saturating_sub(turn.pause_nanos);
+                let mut ancestors =
+                    std::iter::successors(step.waiter, |it| steps[*it].waiter).take(MOST_WRAPPERS);
+                if let Some(pausing) = ancestors.find(|it| steps[*it].start <= began) {
+                    let paused = &mut self.contexts[pausing].paused_nanos;
+                    *paused = paused.saturating_add(turn.pause_nanos);
+                }
+            }
             let above = &mut self.contexts[parent];
-            above.has_retried |= step.is_attempt;
             above.is_answered |= answers(step, &steps[parent]);
             if !step.span.role.consumes() {
                 above.has_failure_below |= has_failure;
@@ -322,8 +333,13 @@ impl Measured<'_> {
             None => {
                 self.measure_failure(at);
                 // Fetching takes longer when a queue has fewer messages.
-                if is_whole && span.role != Role::Receive && !context.has_retried {
-                    self.tally(at, Measure::Time, ms(own_nanos), waited);
+                if is_whole && span.role != Role::Receive {
+                    self.tally(
+                        at,
+                        Measure::Time,
+                        ms(own_nanos.saturating_sub(context.paused_nanos)),
+                        waited,
+                    );
                 }
             }
         }
@@ -351,7 +367,11 @@ impl Measured<'_> {
             .parent
             .filter(|parent| self.contexts[*parent].server == Some(at));
         let caller = caller.map_or(step, |caller| &self.waits.steps[caller]);
-        let is_fatal = step.is_fatal || caller.is_fatal;
+        let echo = self
+            .fatal
+            .map(|it| &self.contexts[it])
+            .filter(|it| it.is_echo);
+        let is_fatal = step.is_fatal || caller.is_fatal || echo.is_some_and(|it| it.entry == at);
         let cancels = |fatal: Step<'_>| {
             let follows = (0..CANCELLING_NANOS).contains(&caller.end.saturating_sub(fatal.end));
             follows

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::meaning::Request;
 use spandrel_model::otlp::visit_attributes;
 
@@ -32,7 +33,6 @@ const SENDERS: [&str; 11] = [
     "workspace",
 ];
 const ENDINGS: [&str; 5] = ["", "id", "name", "plan", "tier"];
-const GRAPHQL_OPERATION: &str = "graphql.operation.name";
 /// The standard errors from which a share is matched. Matching the chance differences of many values would waste traces.
 const LEAST_ERRORS: f64 = 2.0;
 /// Values that have vanished keep so much of their weight. They may be the routes of a service that is silent now.

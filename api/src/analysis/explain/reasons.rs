@@ -51,7 +51,7 @@ impl Measured<'_> {
             let repeated = [at]
                 .into_iter()
                 .chain(call)
-                .find(|it| self.waits.steps[*it].is_attempt);
+                .find(|it| self.waits.steps[*it].attempt.is_some());
             reason.retrier = reason
                 .retrier
                 .or(repeated.map(|it| places[self.contexts[it].place].service));

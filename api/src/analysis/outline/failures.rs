@@ -5,7 +5,7 @@ use spandrel_model::ids::SpanId;
 use spandrel_model::meaning::{Failure, Role};
 
 use super::clocks::{Aligned, ends_by};
-use super::recovery::{described, recoveries};
+use super::recovery::{Attempts, described};
 use super::spans::{Facts, Spans};
 use super::tree::Tree;
 use crate::analysis::spans::beginning;
@@ -61,18 +61,18 @@ impl Spans {
         roots.map(|span| span.is_error).max()
     }
 
-    /// That span, and the [`recoveries`] if there is any error.
+    /// That span, and the attempts if there is any error.
     pub(super) fn failures(
         &self,
         tree: &Tree,
         aligned: &Aligned,
-    ) -> (Option<(FailedSpan, Cause<'_>)>, Vec<Option<u32>>) {
+    ) -> (Option<(FailedSpan, Cause<'_>)>, Attempts) {
         let spans = &self.table.spans;
         if !spans.iter().any(|span| span.is_error) {
-            return (None, Vec::new());
+            return (None, Attempts::default());
         }
-        let attempts = recoveries(tree, spans, aligned);
-        let cause = cause(tree, spans, aligned, &attempts);
+        let attempts = Attempts::of(tree, spans, aligned);
+        let cause = cause(tree, spans, aligned, &attempts.recovered);
         (cause.map(|cause| (cause.named(self), cause)), attempts)
     }
 }

@@ -300,3 +300,45 @@ fn the_calls_of_a_failed_callee_do_not_clear_it() {
     ];
     assert_eq!(outline(&spans).first_error.unwrap().description, "broken");
 }
+
+/// The next row of a loop was taken for a second attempt, so a lost row read as recovered.
+#[test]
+fn the_next_item_of_a_loop_is_no_retry() {
+    for (attributes, is_retry) in [
+        (
+            &["db.query.parameter.0=a", "db.query.parameter.0=b"][..],
+            false,
+        ),
+        (
+            &[
+                "db.query.parameter.0=a",
+                "db.query.parameter.0=a",
+                "db.query.parameter.0=b",
+            ],
+            true,
+        ),
+        (&["a=b", "a=b"], true),
+        (&["a=b", "a=b", "a=b"], false),
+        (&["a=b", "http.request.resend_count=1", "a=b"], true),
+    ] {
+        let mut spans = vec![span(1, 0, "job", 0, 100)];
+        for (from_ms, own) in [10, 30, 50].into_iter().zip(attributes) {
+            let call = of_kind(3, span(from_ms, 1, "INSERT", from_ms, from_ms + 10));
+            let call = with(
+                &format!("db.system=postgresql,db.statement=INSERT INTO t VALUES ($1),{own}"),
+                call,
+            );
+            spans.push(if from_ms == 10 {
+                failed("refused", call)
+            } else {
+                call
+            });
+        }
+        let (description, attempts): (_, &[_]) = if is_retry {
+            ("refused, recovered", &[2])
+        } else {
+            ("refused", &[])
+        };
+        check(&Vec::from_iter(&spans), description, attempts);
+    }
+}

@@ -14,8 +14,11 @@ pub(super) struct Call {
     pub(super) label: Option<Name>,
     /// A hash of its host and port.
     pub(super) peer: u64,
-    /// A hash of its statement or its URL after the host, or of the id of a consumer's message.
+    /// A hash of its statement and bound values, of its URL after the host, or of the id of a consumer's message.
     pub(super) request: u64,
+    /// Another call with that hash may still ask for something else.
+    pub(super) has_hidden_content: bool,
+    pub(super) is_resent: bool,
 }
 
 impl Call {
@@ -38,7 +41,9 @@ impl Call {
         Self {
             label: label(span, &request).and_then(|label| labels.number_within(MAX_LABELS, &label)),
             peer: hash((span.host(), span.meaning.port)),
-            request: hash((request.statement, target)),
+            request: hash((request.statement, request.parameters, target)),
+            has_hidden_content: request.has_hidden_content(),
+            is_resent: request.is_resent,
         }
     }
 }

@@ -17,9 +17,39 @@ pub(crate) fn described(failure: &Failure, is_recovered: bool) -> String {
     }
 }
 
-/// For each node at which an error counts as recovered, the number of attempts. It is 1 if nothing was repeated.
-pub(super) fn recoveries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<u32>> {
-    let mut retries = retries(tree, spans, aligned);
+/// The repeated calls of a trace, and the errors from which it has recovered.
+#[derive(Default)]
+pub(super) struct Attempts {
+    /// For each node at which an error counts as recovered, the number of attempts. It is 1 if nothing was repeated.
+    pub(super) recovered: Vec<Option<u32>>,
+    /// The nodes that are one of several attempts, whether or not the last one succeeded.
+    pub(super) turns: BTreeMap<usize, Turn>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Turn {
+    /// The first attempt has the number 1.
+    pub(super) number: u32,
+    /// The time since the end of the attempt before.
+    pub(crate) pause_nanos: i64,
+}
+
+impl Attempts {
+    pub(super) fn of(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Self {
+        let calls = equal_calls(tree, spans, aligned);
+        Self {
+            recovered: recoveries(tree, spans, aligned, retries(tree, &calls)),
+            turns: turns(tree, &calls),
+        }
+    }
+}
+
+fn recoveries(
+    tree: &Tree,
+    spans: &[Facts],
+    aligned: &Aligned,
+    mut retries: Vec<Option<Retry>>,
+) -> Vec<Option<u32>> {
     // A span around an attempt has recovered with it, if it ended before the successful one began.
     for (at, node) in tree.nodes.iter().enumerate().rev() {
         if let (Some(retry), Some(parent)) = (retries[at], node.parent)
@@ -57,22 +87,29 @@ struct Retry {
     success_start: i64,
 }
 
-/// For each node the number of its attempt, whether or not the last one succeeded. It is 0 if nothing was repeated.
-pub(super) fn attempt_numbers(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<u32> {
-    let mut numbers = vec![0; tree.nodes.len()];
-    if spans.iter().any(|span| span.is_error) {
-        for pair in equal_calls(tree, spans, aligned)
-            .iter()
-            .flat_map(|calls| calls.windows(2))
-        {
-            let [(_, first, has_failed), (_, next, _)] = [pair[0], pair[1]];
-            if has_failed && precedes(tree, pair[0], pair[1]) {
-                numbers[first] = numbers[first].max(1);
-                numbers[next] = numbers[first] + 1;
-            }
+fn turns(tree: &Tree, equal_calls: &[Vec<Attempt>]) -> BTreeMap<usize, Turn> {
+    let mut turns = BTreeMap::new();
+    for pair in equal_calls.iter().flat_map(|calls| calls.windows(2)) {
+        let [((_, end), first, has_failed), ((start, _), next, _)] = [pair[0], pair[1]];
+        if has_failed && precedes(tree, pair[0], pair[1]) {
+            let number = turns
+                .entry(first)
+                .or_insert(Turn {
+                    number: 1,
+                    pause_nanos: 0,
+                })
+                .number
+                + 1;
+            turns.insert(
+                next,
+                Turn {
+                    number,
+                    pause_nanos: start.saturating_sub(end).max(0),
+                },
+            );
         }
     }
-    numbers
+    turns
 }
 
 /// The times and the node of a call, and whether it has failed.
@@ -135,17 +172,30 @@ fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attem
             .or_default()
             .push((times, at, has_failed));
     }
-    equal_calls
-        .values_mut()
-        .for_each(|calls| calls.sort_unstable());
+    equal_calls.retain(|_, calls| {
+        calls.sort_unstable();
+        !is_loop(tree, spans, calls)
+    });
     equal_calls.into_values().collect()
+}
+
+/// Retries end with the first success. Calls that go on after it are a loop over items or hosts, if they can differ in
+/// those. Then the call after a failure is taken for the next item, unless the client counts its attempts.
+fn is_loop(tree: &Tree, spans: &[Facts], calls: &[Attempt]) -> bool {
+    let all = calls
+        .iter()
+        .filter_map(|(_, at, has_failed)| Some((&tree.span(spans, *at)?.own.call, has_failed)));
+    let mut successes = all.clone().filter(|(_, has_failed)| !**has_failed);
+    successes.next().is_some_and(|(first, _)| {
+        successes.any(|(next, _)| next.has_hidden_content || next.peer != first.peer)
+    }) && !all.clone().any(|(call, _)| call.is_resent)
 }
 
 /// Marks each failed call that its request has made again with success, and each consumer with an error whose message was
 /// processed again without any.
-fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>> {
+fn retries(tree: &Tree, equal_calls: &[Vec<Attempt>]) -> Vec<Option<Retry>> {
     let mut retries = vec![None; tree.nodes.len()];
-    for calls in equal_calls(tree, spans, aligned) {
+    for calls in equal_calls {
         for run in calls.split_inclusive(|(.., is_error)| !is_error) {
             let [failed @ .., success @ ((success_start, _), _, false)] = run else {
                 continue;

@@ -9,7 +9,7 @@ use super::folds::folds;
 use super::gaps::{gaps, request_nanos};
 use super::labels::{common_label, folded_name};
 use super::own_time::own_nanos;
-use super::recovery::attempt_numbers;
+use super::recovery::Attempts;
 use super::spans::Spans;
 use super::tree::{Subject, Tree};
 use crate::dto::OutlineGap;
@@ -172,7 +172,6 @@ impl Outline {
         tree.mark_ancestors(&mut on_path);
         let folds = folds(&tree, &spans, &on_path);
         let (rows, row_of) = Builder {
-            attempt_numbers: attempt_numbers(&tree, &spans.table.spans, &aligned),
             spans: &mut spans,
             attempts: &attempts,
             tree: &tree,
@@ -239,8 +238,7 @@ fn segments(path: &[Piece], rows: &[Row], row_of: &[usize]) -> Vec<Segment> {
 
 struct Builder<'a> {
     spans: &'a mut Spans,
-    attempts: &'a [Option<u32>],
-    attempt_numbers: Vec<u32>,
+    attempts: &'a Attempts,
     tree: &'a Tree,
     aligned: &'a Aligned,
     /// Own time of each node of the tree.
@@ -329,8 +327,8 @@ impl Builder<'_> {
             service: Some(span.service as usize),
             name: Some(span.own.name as usize),
             label: span.own.call.label.map(|label| label as usize),
-            recovered_attempts: span.is_error.then(|| self.attempts[at]).flatten(),
-            attempt: self.attempt_numbers[at],
+            recovered_attempts: span.is_error.then(|| self.attempts.recovered[at]).flatten(),
+            attempt: self.attempts.turns.get(&at).map_or(0, |turn| turn.number),
             kind: span.kind as u8,
             early_nanos: parent_start.map_or(0, |start| start.saturating_sub(node.start).max(0)),
             ..row

@@ -6,7 +6,7 @@ use spandrel_model::meaning::Role;
 use super::clocks::Aligned;
 use super::critical_path::paths_from;
 use super::own_time::own_nanos;
-use super::recovery::attempt_numbers;
+use super::recovery::Turn;
 use super::spans::{Facts, Spans};
 use super::tree::{Node, Tree};
 use crate::limits::TIME_TOLERANCE_NANOS;
@@ -36,8 +36,8 @@ pub(crate) struct Step<'a> {
     pub(crate) waited: f64,
     /// The outline names it as the error that ended the request.
     pub(crate) is_fatal: bool,
-    /// It is one of several attempts at the same call.
-    pub(crate) is_attempt: bool,
+    /// Its place among several attempts at the same call.
+    pub(crate) attempt: Option<Turn>,
 }
 
 /// The spans of a trace. Parents precede their children.
@@ -67,10 +67,8 @@ impl Spans {
     pub(crate) fn waits(&self) -> Waits<'_> {
         let (spans, sent) = (&self.table.spans[..], Tree::new(&self.table));
         let clocks = Aligned::new(&sent, spans);
-        let fatal = self
-            .failures(&sent, &clocks)
-            .0
-            .filter(|(_, cause)| !cause.is_recovered());
+        let (failure, attempts) = self.failures(&sent, &clocks);
+        let fatal = failure.filter(|(_, cause)| !cause.is_recovered());
         let mut waits = Waits {
             steps: Vec::with_capacity(spans.len()),
             is_cut: !self.cuts.names().is_empty(),
@@ -82,7 +80,6 @@ impl Spans {
             },
             aligned: Aligned { shifts: Vec::new() },
         };
-        let attempts = attempt_numbers(&sent, spans, &clocks);
         let mut numbers = vec![None; sent.nodes.len()];
         for (at, node) in sent.nodes.iter().enumerate() {
             let Some(span) = sent.span(spans, at) else {
@@ -101,7 +98,7 @@ impl Spans {
                 end,
                 own_nanos: 0,
                 waited: 1.0,
-                is_attempt: attempts[at] > 0,
+                attempt: attempts.turns.get(&at).copied(),
                 is_fatal: fatal.as_ref().is_some_and(|(_, cause)| cause.node == at),
             };
             if let Some(parent) = step.parent.filter(|_| sent.is_awaited(spans, at)) {

@@ -14,7 +14,7 @@ pub(crate) use attributes::{Attributes, ServiceAttributes};
 pub use endpoint::Endpoint;
 pub use failure::{Failure, FieldText, ResponseCode};
 pub use renamed::other_keys;
-pub use request::{HTTP_METHODS, Request, authority, delivery_of};
+pub use request::{GRAPHQL_OPERATION, HTTP_METHODS, Request, authority, delivery_of};
 pub use servers::{Server, nest_servers};
 
 use self::attributes::{ENVIRONMENT, NAMESPACE, OLD_ENVIRONMENT};

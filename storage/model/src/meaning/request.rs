@@ -1,5 +1,7 @@
 //! Reads what a call asks for, at either of its ends. The name of its span is often only `GET` or `SELECT`.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::address::{Text, port};
 use crate::otlp::{RawValue, visit_attributes};
 
@@ -8,6 +10,9 @@ pub const HTTP_METHODS: [&str; 9] = [
     "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH",
 ];
 
+/// The key of the name that a client has given to its request to GraphQL.
+pub const GRAPHQL_OPERATION: &str = "graphql.operation.name";
+
 /// The request that a span makes or answers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Request<'a> {
@@ -15,6 +20,11 @@ pub struct Request<'a> {
     pub statement: Option<(&'a str, &'a str)>,
     /// The key and the text of an absolute URL, or else of a relative one.
     pub url: Option<(&'a str, &'a str)>,
+    /// A hash of the statement's bound values, if the span records them.
+    pub parameters: Option<u64>,
+    /// The client says that it has sent this request before.
+    pub is_resent: bool,
+    method: Option<&'a str>,
     rpc_service: Option<&'a str>,
     rpc_method: Option<&'a str>,
     host: Option<&'a str>,
@@ -29,6 +39,15 @@ impl<'a> Request<'a> {
         // If an attribute is invalid, the ones before it are used.
         let _ = visit_attributes(span, &mut |key, value| match (key, value) {
             ("server.port", _) => it.port = port(value.text().unwrap_or_default().as_bytes()),
+            ("http.request.resend_count" | "http.resend_count" | "http.retry_count", _) => {
+                it.is_resent = value.number() > Some(0.0)
+            }
+            _ if is_parameter(key) => {
+                it.parameters = Some(xxh3_64_with_seed(
+                    format!("{value:?}").as_bytes(),
+                    it.parameters.unwrap_or(0),
+                ))
+            }
             (_, RawValue::Text(text)) if !text.is_empty() => it.note(key, text),
             _ => {}
         });
@@ -42,11 +61,23 @@ impl<'a> Request<'a> {
             "db.statement" | "sql.query" => self.statement = self.statement.or(pair),
             "url.full" | "http.url" => self.url = pair,
             "url.path" | "http.target" | "http.path" => self.url = self.url.or(pair),
+            "http.request.method" | "http.method" => self.method = Some(text),
             "rpc.service" => self.rpc_service = Some(text),
             "rpc.method" if text != "_OTHER" => self.rpc_method = Some(text),
             "server.address" | "http.host" => self.host = Some(text),
             "net.host.name" => self.host = self.host.or(Some(text)),
             _ => {}
+        }
+    }
+
+    /// Whether it may carry a body or bound values that the span does not show.
+    #[must_use]
+    pub fn has_hidden_content(&self) -> bool {
+        match self.statement {
+            Some((_, text)) => {
+                self.parameters.is_none() && text.contains(['?', '$', '%', ':', '@'])
+            }
+            None => self.url.is_none() || matches!(self.method, Some("POST" | "PUT" | "PATCH")),
         }
     }
 
@@ -111,6 +142,17 @@ pub fn authority(host: &str, port: u16) -> String {
         _ if host.contains(':') => format!("[{host}]:{port}"),
         _ => format!("{host}:{port}"),
     }
+}
+
+fn is_parameter(key: &str) -> bool {
+    let keys = [
+        "db.query.parameter.",
+        "db.operation.parameter.",
+        "db.statement.parameters",
+        "db.postgresql.values",
+        "db.mysql.values",
+    ];
+    keys.iter().any(|start| key.starts_with(start))
 }
 
 fn path_of(url: &str) -> Option<&str> {

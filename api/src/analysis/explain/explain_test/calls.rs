@@ -93,3 +93,13 @@ fn each_call_counts_once_with_its_weight() {
         .map(|it| (&*it.service, &*it.operation, it.after.calls));
     assert_eq!(Vec::from_iter(callers), [("web", "POST /checkout", 400.0)]);
 }
+
+/// A span that had retried a call had no own time at all.
+#[test]
+fn a_service_that_always_retries_can_become_slow() {
+    let answer = explained(|_, is_later| {
+        let attempts = [true, false].map(|has_failed| call(1, prices(5).failing(has_failed)));
+        serve("orders", "POST /orders", pick(is_later, 200, 20), attempts)
+    });
+    check(&answer, &["orders slower"]);
+}
