@@ -28,6 +28,9 @@ pub struct DistributionResponse {
     pub slow_ms: f64,
     /// True when the numbers are extrapolated, because some traces were not kept or not read.
     pub is_estimate: bool,
+    /// The stored traces on which the numbers rest.
+    #[serde(default)]
+    pub examined: u64,
     /// The share of the stored traces that was read, if a sample stands for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_share: Option<f64>,

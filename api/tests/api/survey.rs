@@ -413,3 +413,17 @@ async fn a_count_by_a_forbidden_sample_is_incomplete() {
         );
     }
 }
+
+/// If all traces of the sample took equally long, none of the others could be slow.
+#[tokio::test]
+async fn an_outlier_is_found_although_the_sample_lacks_it() {
+    let mut traces = Vec::from_iter((0..2_000).map(|number| stored(number, number.into(), 10)));
+    traces.sort_by_key(|one| spandrel_model::survey::fingerprint(one.found.trace_id));
+    traces[1_999].found.duration = 9_000_000_000;
+    let answer = ask(&node(traces).await, "traces/search", "selected=outliers").await;
+    let found = answer["traces"].as_array().unwrap().iter();
+    assert_eq!(
+        Vec::from_iter(found.map(|one| &one["durationMs"])),
+        [9_000.0]
+    );
+}

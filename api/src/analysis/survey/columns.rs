@@ -1,6 +1,7 @@
 //! Adds to the results of a search what only their spans tell: the first failure, the operation of GraphQL, and attributes.
 
 use bytes::Bytes;
+use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::otlp::{RawValue, visit_attributes, visit_resource_attributes, visit_spans};
 
 use super::differences::template::shortened;
@@ -39,7 +40,7 @@ pub(crate) async fn add_columns(
     let wanted = chosen
         .iter()
         .filter_map(|trace| Some((trace.trace_id.parse().ok()?, trace.span_count)));
-    keys.push(outliers::GRAPHQL_OPERATION.to_owned());
+    keys.push(GRAPHQL_OPERATION.to_owned());
     let read = reader.read(wanted.collect(), budget, move |number, pieces| {
         (
             (number < failed).then(|| first_failure(pieces)),

@@ -62,6 +62,9 @@ fn response(SurveyAnswer { survey, receipt }: &SurveyAnswer) -> DistributionResp
         failed: rounded(cells.iter().map(|cell| cell.failed).sum()),
         slow_ms: nanos_to_ms(survey.durations.slow_nanos()),
         is_estimate: survey.is_weighted || survey.is_approximate,
+        examined: rounded(
+            survey.outcomes.iter().map(|one| one.traces).sum::<f64>() - survey.unexamined,
+        ),
         read_share: survey.read_share(),
         receipt: receipt.clone().into(),
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
-use spandrel_model::limits::MAX_SEARCH_LIMIT;
+use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};
 use spandrel_model::search::{FoundTrace, SearchAnswer, SearchOrder, SearchRequest};
@@ -19,14 +19,17 @@ use super::surveyor::Surveyor;
 use crate::analysis::budget::{Budget, in_time};
 
 const SLOW_SHARE: f64 = 0.05;
-pub(super) const GRAPHQL_OPERATION: &str = "graphql.operation.name";
+/// The names of requests to GraphQL are read in up to so many parts of the range, which have similar traffic.
+const MOST_PARTS: usize = 10;
+/// The newest requests of a part that stand for all of it.
+const PART_REQUESTS: usize = 200;
 
 /// The service and the name of a root, and its operation of GraphQL.
 type Key = (String, Template, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Outliers {
-    /// The least duration of a slow trace, in nanoseconds.
+    /// The least duration of a slow trace, in nanoseconds. A key without a name stands for all traces of its root.
     thresholds: BTreeMap<Key, Option<u64>>,
     /// The operations of GraphQL of the traces that are being judged.
     names: BTreeMap<TraceId, String>,
@@ -44,22 +47,39 @@ impl Outliers {
         budget: Budget,
     ) -> Result<Self, PortError> {
         let mut it = Self::default();
-        if sample.traces.iter().any(|one| is_graphql(&one.root[1])) {
-            let request = SearchRequest {
-                limit: MAX_SEARCH_LIMIT,
-                order: SearchOrder::Newest,
-                cursor: None,
-                ..surveyor.request.clone()
+        let all = std::mem::take(&mut sample.traces).into_iter();
+        let (mut requests, others): (Vec<_>, _) = all.partition(|one| is_graphql(&one.root[1]));
+        sample.traces = others;
+        requests.sort_by_key(|one| one.found.start);
+        let size = requests.len().div_ceil(MOST_PARTS).max(PART_REQUESTS / 2);
+        let mut request = SearchRequest {
+            limit: PART_REQUESTS,
+            order: SearchOrder::Newest,
+            cursor: None,
+            ..surveyor.request.clone()
+        };
+        while let Some(first) = requests
+            .get(requests.len().saturating_sub(size))
+            .map(|one| one.found.start)
+        {
+            let part = requests.split_off(requests.partition_point(|one| one.found.start < first));
+            request.filter.from = if requests.is_empty() {
+                surveyor.request.filter.from
+            } else {
+                first
             };
-            let named = it.read_names(surveyor.query, request, budget).await?;
-            it.replace_requests(sample, named);
+            let named = it
+                .read_names(surveyor.query, request.clone(), budget)
+                .await?;
+            sample.traces.extend(it.replaced(part, &named));
+            sample.receipt.add(named.receipt);
+            request.filter.to = first;
         }
         let mut operations = BTreeMap::<_, Vec<_>>::new();
         for Sampled { root, found, .. } in &sample.traces {
-            operations
-                .entry(it.key([&root[0], &root[1]], found.trace_id))
-                .or_default()
-                .push(found);
+            for key in it.keys([&root[0], &root[1]], found.trace_id) {
+                operations.entry(key).or_default().push(found);
+            }
         }
         it.thresholds = operations
             .into_iter()
@@ -94,6 +114,7 @@ impl Outliers {
             .iter()
             .any(|one| is_graphql(&one.root_operation))
         {
+            self.names.clear();
             // A narrower search from the same cursor gets at least as far.
             answer.receipt.add(
                 self.read_names(query, request.clone(), budget)
@@ -111,18 +132,22 @@ impl Outliers {
         Ok(())
     }
 
-    fn key(&self, [service, name]: [&str; 2], id: TraceId) -> Key {
-        (
-            service.to_owned(),
-            Template::of(name),
-            self.names.get(&id).cloned(),
-        )
+    /// The key of a trace's operation of GraphQL, if it has one, and that of its root.
+    fn keys(&self, [service, name]: [&str; 2], id: TraceId) -> impl Iterator<Item = Key> {
+        let names = self
+            .names
+            .get(&id)
+            .cloned()
+            .map(Some)
+            .into_iter()
+            .chain([None]);
+        names.map(|own| (service.to_owned(), Template::of(name), own))
     }
 
-    /// The operations beyond the bound of a survey share one threshold.
+    /// An operation that the sample lacks is judged by its root. The roots beyond the bound of a survey share one threshold.
     fn is_slow(&self, root: [&str; 2], id: TraceId, nanos: u64) -> bool {
-        let own = self.thresholds.get(&self.key(root, id));
-        own.or_else(|| self.thresholds.get(&Key::default()))
+        let mut keys = self.keys(root, id).chain([Key::default()]);
+        keys.find_map(|key| self.thresholds.get(&key))
             .is_some_and(|least| least.is_some_and(|least| nanos >= least))
     }
 
@@ -143,46 +168,39 @@ impl Outliers {
             .traces
             .iter()
             .filter(|one| is_graphql(&one.root_operation));
-        self.names = requests
-            .filter_map(|one| Some((one.trace_id, name_of(one)?)))
-            .collect();
+        self.names
+            .extend(requests.filter_map(|one| Some((one.trace_id, name_of(one)?))));
         Ok(answer)
     }
 
-    /// Only the newest requests to GraphQL have known names, so they stand for the older ones of their root.
-    fn replace_requests(&self, sample: &mut Sample, named: SearchAnswer) {
-        let totals = |sample: &Sample| {
-            let mut sums = BTreeMap::<_, f64>::new();
-            for one in &sample.traces {
-                *sums.entry(one.root.clone()).or_default() += one.found.sent;
-            }
-            sums
-        };
+    /// The sample of a part of the range. Only its newest requests have known names, so they stand for the older ones.
+    fn replaced(&self, mut part: Vec<Sampled>, named: &SearchAnswer) -> Vec<Sampled> {
+        let total = |part: &[Sampled]| part.iter().map(|one| one.found.sent).sum::<f64>();
         let (before, since) = (
-            totals(sample),
+            total(&part),
             named
                 .next
                 .and(named.traces.last())
                 .map(|oldest| oldest.start),
         );
-        sample.traces.retain(|one| {
-            !is_graphql(&one.root[1])
-                || Some(one.found.start) >= since && !self.names.contains_key(&one.found.trace_id)
-        });
-        let known = named
-            .traces
-            .iter()
-            .filter(|one| one.probability > 0.0 && self.names.contains_key(&one.trace_id));
-        sample.traces.extend(known.map(sampled));
-        let after = totals(sample);
-        for Sampled { root, found, .. } in &mut sample.traces {
-            let factor = before.get(root).map_or(1.0, |sum| sum / after[root]);
+        let has_name = |id| self.names.contains_key(&id);
+        part.retain(|one| Some(one.found.start) > since && !has_name(one.found.trace_id));
+        part.extend(
+            named
+                .traces
+                .iter()
+                .filter(|one| one.probability > 0.0 && has_name(one.trace_id))
+                .map(sampled),
+        );
+        let factor = since.map_or(1.0, |_| before / total(&part));
+        for Sampled { found, .. } in &mut part {
             (found.sent, found.stored) = (found.sent * factor, found.stored * factor);
         }
-        sample.receipt.add(named.receipt);
+        part
     }
 }
 
+/// `None` if no trace of this operation can be slow.
 fn threshold(mut traces: Vec<&SampledTrace>) -> Option<u64> {
     traces.sort_by_key(|one| one.duration);
     let [slow, median] = [SLOW_SHARE, 0.5].map(|share| {
@@ -194,7 +212,8 @@ fn threshold(mut traces: Vec<&SampledTrace>) -> Option<u64> {
     });
     // If all take equally long, none is slow.
     let least = slow?.duration.max(median?.duration.saturating_add(1));
-    (traces.last()?.duration >= least).then_some(least)
+    let is_partial = traces.iter().any(|one| one.stored > 1.0);
+    (is_partial || traces.last()?.duration >= least).then_some(least)
 }
 
 fn name_of(trace: &FoundTrace) -> Option<String> {

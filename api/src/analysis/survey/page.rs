@@ -103,9 +103,6 @@ async fn page(
         page.receipt.add(answer.receipt);
         page.next = answer.next;
         let mut fitting = answer.traces.into_iter();
-        let mut fitting = fitting
-            .by_ref()
-            .filter(|found| selector.selects(&found.into()));
         let room = limit - page.traces.len();
         page.traces.extend(fitting.by_ref().take(room));
         if fitting.next().is_some() {

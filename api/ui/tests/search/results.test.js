@@ -96,3 +96,17 @@ test("the environment and the time range travel with each click, and stay out of
     await page.goto("/?environment=(none)&selected=all");
     await page.getByRole("heading", { name: "123 traces in all" }).waitFor();
   }));
+
+// Only the operations of the newest thousand requests had a threshold.
+test("an old request to GraphQL is slow for its own operation", () =>
+  stage.withPage(async (page) => {
+    const spans = requests(1300, (at) => ({
+      service: "graph",
+      name: "POST /graphql",
+      durationMs: at >= 100 ? 500 : at === 50 ? 90 : 10,
+      attributes: { "graphql.operation.name": at < 100 ? "Old" : "New" },
+    }));
+    await stage.send(spans);
+    await page.goto("/?service=graph");
+    assert.deepEqual(await listed(page, 1), [spans[50].traceId]);
+  }));

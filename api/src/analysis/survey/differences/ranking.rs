@@ -1,6 +1,7 @@
 //! Ranks the values that are more frequent in the selected traces, and folds those that say the same.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use spandrel_model::traceql::quoted;
 
@@ -20,6 +21,9 @@ const PROGRAM_BONUS: f64 = 0.1;
 const LEAST_ERRORS: f64 = 3.0;
 /// A difference that is reported however few the traces are.
 const PLAIN_DIFFERENCE: f64 = 0.9;
+/// Beside a value that differs clearly, another value of its key needs only this share of its difference, if it is
+/// twice as frequent as usual.
+const SIBLING_SHARE: f64 = 1.0 / 3.0;
 /// Two values say the same if this share of the traces with either has both.
 const SAME_OVERLAP: f64 = 0.9;
 
@@ -58,7 +62,17 @@ pub(super) fn ranked(
             others,
         }
     });
-    let (mut found, usual): (Vec<_>, Vec<_>) = all.partition(|one| one.is_clear(sizes));
+    let (mut found, mut usual): (Vec<_>, Vec<_>) = all.partition(|one| one.is_clear(sizes));
+    // Of three faulty pods, chance may let only one pass the test. Alone it would look like the cause.
+    found.sort_by(|one, other| one.rise().total_cmp(&other.rise()));
+    let clear = BTreeMap::from_iter(found.iter().map(|one| (one.attribute_key(), one.rise())));
+    found.extend(usual.extract_if(.., |one| {
+        one.traces.len() > 1
+            && one.rise() > one.others
+            && clear
+                .get(&one.attribute_key())
+                .is_some_and(|rise| one.rise() >= rise * SIBLING_SHARE)
+    }));
     found.sort_by_cached_key(Difference::rank);
     let rows = folded(&found).into_iter().filter_map(|row| {
         let mut attributes = row.into_iter().map(|one| one.attribute(&usual, narrowing));
@@ -97,6 +111,14 @@ fn folded<'a>(found: &'a [Difference<'a>]) -> Vec<Vec<&'a Difference<'a>>> {
 }
 
 impl<'a> Difference<'a> {
+    fn rise(&self) -> f64 {
+        self.selected - self.others
+    }
+
+    fn attribute_key(&self) -> (&'a Option<String>, &'a str, bool) {
+        (&self.text.service, &self.text.key, self.text.is_part)
+    }
+
     /// Whether the difference is large and unlikely to be chance, by the test of two proportions.
     fn is_clear(&self, [selected, others]: [f64; 2]) -> bool {
         let pooled = (self.selected * selected + self.others * others) / (selected + others);
@@ -104,7 +126,7 @@ impl<'a> Difference<'a> {
         let error = (pooled * (1.0 - pooled) * step).max(0.0).sqrt();
         // Without Yates's correction, an address that two of nine failed traces happen to share would pass.
         let least = (LEAST_ERRORS * error + step / 2.0).clamp(MIN_DIFFERENCE, PLAIN_DIFFERENCE);
-        self.traces.len() > 1 && self.selected - self.others > least
+        self.traces.len() > 1 && self.rise() > least
     }
 
     fn rank(&self) -> impl Ord + use<'a> {
@@ -112,7 +134,7 @@ impl<'a> Difference<'a> {
         // Developers change these, and the hosts, images and ids of processes change with them.
         let names_program = matches!(&*text.key, "service.version" | "service.name");
         let bonus = if names_program { PROGRAM_BONUS } else { 0.0 };
-        let thousandths = rounded((self.selected - self.others + bonus) * 1e3);
+        let thousandths = rounded((self.rise() + bonus) * 1e3);
         let plainness = (text.is_part, !text.is_of_resource, text.key.len());
         (
             is_symptom(&text.key, &text.value),
@@ -164,6 +186,27 @@ mod tests {
     use super::super::attributes::distinct_attributes;
     use super::super::test_support::{process, span};
     use super::*;
+
+    /// Only the pod that chance had given most of the failures was named.
+    #[test]
+    fn all_faulty_pods_are_named_if_one_is() {
+        let (mut values, hasher) = (TracesByValue::default(), RandomState::new());
+        let pods = [("a", 14), ("b", 9), ("c", 7), ("d", 30)];
+        for (number, pod) in pods
+            .into_iter()
+            .flat_map(|(pod, traces)| vec![pod; traces])
+            .enumerate()
+        {
+            let pieces = [process(&[], vec![span(&[("pod", pod)])])];
+            values.add(number, &distinct_attributes(&pieces, &hasher));
+        }
+        let sides = [0, 1].map(|side| (0..60).map(|at| f64::from(at / 30 == side)).collect());
+        let rows = ranked(&values, &sides, &Narrowing(Spansets::default()));
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|row| &row.value)),
+            ["a", "b", "c"]
+        );
+    }
 
     #[test]
     fn parts_of_addresses_differ_and_chance_does_not() {
