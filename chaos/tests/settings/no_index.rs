@@ -173,7 +173,7 @@ async fn keys_that_are_left_out_are_named_and_still_found() {
     tested.run(&set).await;
     let expected = ["indexed", "beyond_limit", "beyond_limit", "indexed"];
     tested.store_until(expected).await;
-    let shown = tested.run(&["tenant", "keys", "default"]).await;
+    let shown = tested.run(&["tenant", "keys"]).await;
     assert!(shown.contains("slower: cart.id, db.query.text"), "{shown}");
     let metrics = tested.metrics_with([1.0, 2.0]).await;
     assert!(metrics.sum(BEYOND, "cart.id") > 0.0);

@@ -50,11 +50,14 @@ pub(crate) async fn for_policy(
     join_all(checks).await.concat()
 }
 
-/// The filters of a file, and a test for each key that its other policies read.
+/// The filters of a file, and a test for each key and service of its other policies.
 pub(crate) fn conditions(policies: &PolicySet) -> Vec<Predicate> {
     let keys = policies.keys().into_iter();
     let keys = keys.map(|key| Predicate::from(Test::Exists(key.to_owned())));
-    keys.chain(policies.filters().cloned()).collect()
+    let services = policies.services().map(|name| Test::service(name).into());
+    keys.chain(services)
+        .chain(policies.filters().cloned())
+        .collect()
 }
 
 /// The warnings of a dry run. Only they name missing keys and services: a file that is applied serves all tenants, and
@@ -70,8 +73,12 @@ pub(crate) async fn for_dry_run(
         include_dropped: true,
         ..kept
     };
-    let mut missing = missing_names(kept, conditions).await;
-    let mut warnings = for_conditions(all.half(), conditions).await;
+    let (mut missing, is_complete) = missing_names(kept, conditions).await;
+    let of_types = all.half();
+    let mut warnings = for_conditions(of_types, conditions).await;
+    if !is_complete || of_types.budget.is_over() {
+        warnings.push("not all names and types of the file could be compared with the tenant's spans; try again".to_owned());
+    }
     // Dropped traces come last, because a search of a large journal takes all the time that it gets.
     while let Some((test, sentence)) = missing.pop() {
         let share = 100 / u32::try_from(missing.len() + 1).unwrap_or(1);
@@ -87,12 +94,12 @@ pub(crate) async fn for_dry_run(
     warnings
 }
 
-/// The services and keys that no span has, each as the test that would find it and a sentence.
-async fn missing_names(probe: Probe<'_>, conditions: &[Predicate]) -> Vec<(Test, String)> {
+/// The services and keys that no span has, each as the test that would find it and a sentence, and whether all were checked.
+async fn missing_names(probe: Probe<'_>, conditions: &[Predicate]) -> (Vec<(Test, String)>, bool) {
     let tests = Vec::from_iter(conditions.iter().flat_map(Predicate::tests));
-    let mut missing = Vec::new();
+    let (mut missing, mut is_complete) = (Vec::new(), true);
     if tests.is_empty() {
-        return missing;
+        return (missing, is_complete);
     }
     let (listing, scope) = (probe.half(), Scope::Unscoped);
     let services = listing
@@ -128,9 +135,11 @@ async fn missing_names(probe: Probe<'_>, conditions: &[Predicate]) -> Vec<(Test,
         } else {
             continue;
         };
-        if probe.half().finds(present.clone().into()).await == Some(false) {
-            missing.push((present, sentence));
+        match probe.half().finds(present.clone().into()).await {
+            Some(true) => {}
+            Some(false) => missing.push((present, sentence)),
+            None => is_complete = false,
         }
     }
-    missing
+    (missing, is_complete)
 }

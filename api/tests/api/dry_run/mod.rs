@@ -136,13 +136,27 @@ async fn names_that_no_span_has_get_a_warning() {
 - {name: b, type: string_attribute, key: order.id, values: [rare]}
 - {name: c, type: traceql, query: '{ resource.service.name = "paymnt" || span.zone = "a" }'}
 - {name: d, type: traceql, query: '{ resource.service.name = "gateway" && span.items > 9 }'}
+- {name: e, type: string_attribute, key: service.name, values: [gatewy, payment]}
 "#;
     let node = crate::queries::shop().await;
     let answer = ask(&node, &[], json!({"yaml": yaml})).await.json();
     let expected = json!([
         "the tenant's spans have no attribute `shop.contry`; did you mean shop.country?",
         "the tenant's spans have no attribute `zone` in this time",
+        "the tenant's spans have no service `gatewy`; did you mean gateway?",
         "the tenant's spans have no service `paymnt`; did you mean payment?",
     ]);
     assert_eq!(answer["warnings"], expected, "{answer}");
+
+    *node.fake.search_reply.lock() = Err(spandrel_model::error::PortError::internal(
+        "no search works",
+    ));
+    let answer = ask(&node, &[], json!({"yaml": yaml})).await.json();
+    assert!(
+        answer["warnings"][0]
+            .as_str()
+            .unwrap()
+            .starts_with("not all names"),
+        "{answer}"
+    );
 }

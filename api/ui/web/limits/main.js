@@ -91,7 +91,7 @@ function draw({ tenant, tier, limits, losses, failedTracesOverBudget: failed, si
   const none = element("li", {}, "No span was refused, rejected or dropped.");
   fill(byId("losses"), ...(losses.length > 0 ? losses.map(lossItem) : [none]));
   if (failed) {
-    const dropped = `The daily budget has dropped ${counted(failed, "failed trace")}.`;
+    const dropped = `The daily budget has dropped at least ${counted(failed, "failed trace")}.`;
     byId("losses").prepend(element("li", { class: "error" }, dropped));
   }
   const names = ["Limit", "Value", "Now", "Refused in 24 h", "From", "Meaning"];

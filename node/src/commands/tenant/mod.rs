@@ -307,7 +307,7 @@ fn dropped_failures(tenant: &TenantResponse) -> String {
     match tenant.failed_traces_over_budget {
         0 => String::new(),
         traces => format!(
-            "the daily budget has dropped {} in the last 24 hours\n",
+            "the daily budget has dropped at least {} in the last 24 hours\n",
             counted(traces, "failed trace", "failed traces")
         ),
     }
@@ -443,7 +443,10 @@ mod tests {
         assert!(shown.contains("node 2 did not answer"));
         let losses = render_losses(&tenant);
         for text in [&shown, &losses] {
-            assert!(text.contains("has dropped 44 failed traces"), "{text}");
+            assert!(
+                text.contains("has dropped at least 44 failed traces"),
+                "{text}"
+            );
         }
         assert!(
             losses.contains("tenant set shop spans_per_second=..."),

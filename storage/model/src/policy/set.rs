@@ -9,7 +9,7 @@ use super::compile::{Compiler, PolicyPath, condition_only, name_of};
 use super::decide::bound::BoundPolicy;
 use super::decide::expression::{Class, Expression, Levels};
 use super::decide::facts::TraceFacts;
-use super::decide::leaf::{Leaf, LeafTest, SERVICE_KEY};
+use super::decide::leaf::{Leaf, LeafTest, SERVICE_KEY, ValueTest};
 use super::decide::priority::Priorities;
 use super::decide::tiers::TierBits;
 use super::error::PolicyError;
@@ -240,6 +240,19 @@ impl PolicySet {
         keys.sort_unstable();
         keys.dedup();
         keys
+    }
+
+    /// The services that conditions name in full, apart from those in [`Self::filters`].
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let named = self.leaves.iter().filter_map(|leaf| match &leaf.test {
+            LeafTest::Service(names) => Some(names),
+            LeafTest::Attribute {
+                key,
+                test: ValueTest::Equal(names),
+            } if key == SERVICE_KEY => Some(names),
+            _ => None,
+        });
+        named.flatten().map(String::as_str)
     }
 
     /// The `attributes` of all `dynamic` policies.

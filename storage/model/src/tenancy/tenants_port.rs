@@ -50,7 +50,7 @@ pub struct LimitView {
 /// Lost spans of the last 24 hours, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossView {
-    /// `limit`, `full`, `rejected` or `policy`.
+    /// `limit`, `full`, `failed`, `rejected` or `policy`; or `failed_traces`, which counts traces in place of spans.
     pub kind: String,
     /// The limit, the fault, or the policy.
     pub cause: String,
