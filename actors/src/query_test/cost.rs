@@ -26,6 +26,7 @@ fn request(by: CostBy) -> CostRequest {
     CostRequest {
         tenant: tenant(),
         by,
+        spans: Default::default(),
         from: BEGIN.minus(HOUR),
         to: BEGIN.plus(HOUR),
         timeout_ms: 10_000,
@@ -178,6 +179,18 @@ async fn sizes_are_the_same_in_the_journal_in_pages_and_in_archives() {
         (0.7..1.0).contains(&(cost.disk_bytes / paged.total.disk_bytes)),
         "{paged:?}"
     );
+    let roots = Vec::from_iter(sent.iter().filter(|span| span.events.is_empty()));
+    let spans = spandrel_model::predicate::Test::Exists("filler".to_owned()).into();
+    let some = costs(
+        &*query,
+        CostRequest {
+            spans,
+            ..request(CostBy::Key)
+        },
+    )
+    .await;
+    let bytes = u32::try_from(roots.iter().map(|span| span.encoded_len()).sum::<usize>()).unwrap();
+    assert_eq!((some.total.bytes, some.rows.len()), (bytes.into(), 2));
     let of_other = CostRequest {
         tenant: other,
         ..request(BY_NAME)

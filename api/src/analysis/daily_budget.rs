@@ -68,6 +68,7 @@ async fn kept_per_day(query: &dyn Query, tenant: &TenantId, seconds: u64) -> Opt
     let to = now();
     let request = CostRequest {
         tenant: tenant.clone(),
+        spans: Default::default(),
         by: CostBy::Field(Field::Kind),
         from: to.minus(seconds * UnixNanos::PER_SECOND),
         to,

@@ -39,6 +39,15 @@ pub struct Explanation {
     /// That period ends before the requested one, because the counts have become usual again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_over: bool,
+    /// The start and the end of other minutes in which the counts stand out. Their traces were not compared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub also_unusual: Option<[Instant; 2]>,
+    /// The traces end before the period does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stopped: bool,
+    /// The sampling policy has left no ordinary traces, so the figures do not stand for all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_biased: bool,
     /// Sentences about what was not compared, and about changes that are no cause.
     pub hints: Vec<String>,
     /// Only a sample of the traces was read.
@@ -80,6 +89,9 @@ pub struct Cause {
     /// The other end of a gap or a silence, or the host, database or queue that the spans call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
+    /// For a gap, the service that has `operation`. It is either `service` or `peer`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub callee: Option<String>,
     /// The child that is called more or less often.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<String>,
@@ -206,7 +218,7 @@ pub struct CallGroup {
     pub text: String,
     /// The calls of the baseline; null if none was read.
     pub before: Option<CallTotals>,
-    /// Those of the period.
+    /// The calls of the period.
     pub after: CallTotals,
     /// The slowest that was read of the period.
     pub example: ExampleSpan,
@@ -221,13 +233,13 @@ pub struct CallGroup {
 pub struct CallTotals {
     /// The calls.
     pub calls: f64,
-    /// Those that have failed.
+    /// The failed calls.
     pub errors: f64,
-    /// Their durations.
+    /// The sum of the durations of all calls.
     pub total_ms: f64,
     /// The tokens that a language model has read.
     pub input_tokens: f64,
-    /// Those that it has written.
+    /// The tokens that a language model has written.
     pub output_tokens: f64,
     /// The traces with such a call that were read.
     pub read: u64,

@@ -11,7 +11,7 @@ use crate::input::declared::{self, Declared, Kind};
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::check_text;
-use crate::input::scope::ScopeInput;
+use crate::input::scope::{ScopeInput, traces_within};
 use crate::input::search_text::{is_query, read_text};
 use crate::input::tag::{KINDS, STATUSES, read_tag};
 use crate::input::time::ms_to_nanos;
@@ -208,7 +208,7 @@ impl From<Test> for Condition {
 pub(crate) struct Conditions {
     pub(crate) list: Vec<Condition>,
     /// The environment and the namespace. They stand apart, because a page keeps them out of its query.
-    pub(crate) scope: Vec<Predicate>,
+    pub(crate) scope: Predicate,
     /// Whether `q` or `text` was given. Then a search shows the matching spans by default.
     pub(crate) has_query: bool,
     /// Whether `text` is a whole query, and not conditions or words.
@@ -244,7 +244,7 @@ impl Declared for Conditions {
         let (query, text) = (parameters.one("q")?, parameters.one("text")?);
         let mut conditions = Self {
             list: Vec::new(),
-            scope: ScopeInput::from_parameters(parameters)?.conditions()?,
+            scope: ScopeInput::from_parameters(parameters)?.condition()?,
             has_query: query.is_some() || text.is_some(),
             text_is_query: text.as_deref().is_some_and(is_query),
             forbids_sample: query
@@ -316,10 +316,17 @@ impl Conditions {
                 }
             }
         }
-        parts.on_span.extend(self.scope);
+        let mut scope = self.scope;
+        // A series counts spans, and beside a service the scope tells services of that name apart.
+        if scope != Predicate::default() && (metrics.is_some() || parts.services.len() == 1) {
+            parts.on_span.push(std::mem::take(&mut scope));
+        }
         parts.finish()?;
         let Some(mut metrics) = metrics else {
-            return Ok(Statement::Search(parts.narrow(search)));
+            return Ok(Statement::Search(traces_within(
+                scope,
+                parts.narrow(search),
+            )));
         };
         visit_spans(&mut metrics.metrics, &mut |spans| {
             *spans = parts.narrow_counted(std::mem::take(spans).and(search.clone()));

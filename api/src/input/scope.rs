@@ -37,11 +37,12 @@ impl ScopeInput {
             .filter_map(|(field, keys, value)| Some((field, keys, value.as_deref()?)))
     }
 
-    /// The conditions on a span.
-    pub(crate) fn conditions(&self) -> Result<Vec<Predicate>, PortError> {
-        self.parts()
-            .map(|(field, keys, value)| condition(field, keys, value))
-            .collect()
+    /// The condition on a span.
+    pub(crate) fn condition(&self) -> Result<Predicate, PortError> {
+        let parts = self
+            .parts()
+            .map(|(field, keys, value)| condition(field, keys, value));
+        Ok(Predicate::all_of(&parts.collect::<Result<Vec<_>, _>>()?))
     }
 
     /// Whether a resource with these attributes is in the scope.
@@ -52,13 +53,18 @@ impl ScopeInput {
         })
     }
 
-    /// The query within this scope.
+    /// The query for the spans of a service, in this scope only.
     pub(crate) fn narrow(&self, query: Spansets) -> Result<Spansets, PortError> {
-        Ok(self
-            .conditions()?
-            .into_iter()
-            .map(Spansets::from)
-            .fold(query, Spansets::and))
+        Ok(query.and(self.condition()?.into()))
+    }
+}
+
+/// The query for the traces with any span in a scope. The spans that it asks for may be those of their callers or callees.
+pub(crate) fn traces_within(scope: Predicate, query: Spansets) -> Spansets {
+    if query.is_everything() {
+        scope.into()
+    } else {
+        query.in_traces_with([scope.into()])
     }
 }
 

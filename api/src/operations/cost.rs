@@ -13,6 +13,7 @@ use crate::analysis::cost::CostReport;
 use crate::dto::{CostResponse, CostRow};
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, at_most, timeout_ms};
+use crate::input::scope::ScopeInput;
 use crate::input::series::scan_options;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_LISTED_COSTS, MAX_LISTED_COSTS};
@@ -30,6 +31,10 @@ declare! {
         to: Option<UnixNanos> = "to", Kind::Time;
         /// The length of the range without `from`; by default an hour.
         last: Option<Duration> = "last", Kind::Period;
+        /// Only spans of this `deployment.environment.name`, or `(none)`.
+        environment: Option<String> = "environment", Kind::Text;
+        /// Only spans of this `service.namespace`, or `(none)`.
+        namespace: Option<String> = "namespace", Kind::Text;
         /// The most rows.
         limit: Option<u32> = "limit", Kind::rows(0, MAX_LISTED_COSTS, DEFAULT_LISTED_COSTS);
         /// The time limit in milliseconds.
@@ -50,8 +55,13 @@ impl Operation for CostParameters {
     async fn run(self, node: &Backend, tenant: TenantId) -> Result<CostResponse, ApiError> {
         let range = RangeInput::new(self.last, (self.from, self.to));
         let (by, (from, to)) = (cost_by(self.by.as_deref())?, range.until(now())?);
+        let scope = ScopeInput {
+            environment: self.environment,
+            namespace: self.namespace,
+        };
         let request = CostRequest {
             tenant,
+            spans: scope.condition()?,
             by,
             from,
             to,

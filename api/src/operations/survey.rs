@@ -2,7 +2,7 @@
 
 use spandrel_model::ids::TenantId;
 use spandrel_model::limits::MAX_SURVEY_COLUMNS;
-use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::query::Statement;
 use spandrel_model::search::SearchRequest;
 use spandrel_model::traceql;
 
@@ -13,6 +13,7 @@ use crate::analysis::words::resolve_search;
 use crate::dto::{DifferencesResponse, DistributionResponse, OutcomesResponse};
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, SearchInput, in_range};
+use crate::input::scope::traces_within;
 use crate::input::time::now;
 use crate::limits::DEFAULT_COLUMNS;
 use crate::server::error::ApiError;
@@ -118,10 +119,7 @@ impl Operation for Differences {
         let mut unscoped = self.input.conditions.clone();
         let scope = std::mem::take(&mut unscoped.scope);
         let baseline = self.baseline.map(|text| match traceql::parse(&text) {
-            Ok(Statement::Search(query)) => Ok(scope
-                .into_iter()
-                .map(Spansets::from)
-                .fold(query, Spansets::and)),
+            Ok(Statement::Search(query)) => Ok(traces_within(scope, query)),
             _ => Err(ApiError::invalid(
                 "baseline",
                 "`baseline` must be TraceQL that finds traces, such as `{}`",
@@ -133,7 +131,8 @@ impl Operation for Differences {
             baseline: baseline.transpose()?,
             shown: unscoped.into_search()?,
         };
-        let (budget, request) = checked(node, tenant, self.input).await?;
+        let request = self.input.into_request(tenant, now())?;
+        let budget = Budget::new(request.timeout_ms);
         let surveyor = self.sharing.surveyor(node, &request);
         let reader = self.sharing.reader(node, &request.tenant);
         Ok(survey::differences(&surveyor, reader, comparison, budget).await?)

@@ -140,3 +140,12 @@ async fn a_budget_far_below_the_kept_bytes_gets_a_warning() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_budget_shows_its_use() {
+    let node = Node::start(Fake::default()).await;
+    node.fake.cost.lock().1.costs.total.bytes = 1e6;
+    let answer = node.get("/v1/tenant?tenant=budgeted").await.json();
+    // A day has 144 times ten minutes.
+    assert_eq!(answer["limits"][0]["now"], 144e6, "{answer}");
+}

@@ -38,6 +38,18 @@ if (process.argv[2]) {
     differences: "#differences p",
     changes: "#changes a",
   };
+  // The node keeps what it has read for a while, so the very first visit is measured apart.
+  await withPage(browser, async (page) => {
+    await page.goto(process.argv[2], { waitUntil: "commit" });
+    const shown = Object.entries(parts).map(async ([name, selector]) => {
+      const ms = await page.waitForFunction(
+        (it) => document.querySelector(it) && performance.now(),
+        selector,
+      );
+      console.log(`${name} at the first visit: ${Math.round(await ms.jsonValue())} ms`);
+    });
+    await Promise.all(shown);
+  });
   for (const [name, selector] of Object.entries(parts))
     await measure(browser, name, process.argv[2], selector);
   await browser.close();

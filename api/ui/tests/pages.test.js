@@ -17,10 +17,10 @@ import { checkout, clockAhead, lateJob, linkedFlow, unlinkedConsumer } from "./s
 const WEB = fileURLToPath(new URL("../web/", import.meta.url));
 /** The gzipped bytes that each page may load. No page gets more than 50,000, and 18,000 for the code of charts or groups. */
 const MAX_BYTES = {
-  search: 47_000,
-  spans: 47_000,
-  live: 48_000,
-  start: 48_000,
+  search: 44_000,
+  spans: 44_000,
+  live: 46_000,
+  start: 46_000,
   absent: 47_000,
   series: 60_000,
   trace: 45_900,

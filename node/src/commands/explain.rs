@@ -107,6 +107,24 @@ fn render(answer: &Explanation, tree: &[CallRow], colour: Colour) -> String {
         read(&answer.period),
         read(&answer.baseline)
     );
+    if answer.is_onset {
+        text += &format!(
+            "this began at about {}\n",
+            format_second(answer.period.from.0)
+        );
+    }
+    if answer.is_over {
+        text += &format!(
+            "it is over since about {}\n",
+            format_second(answer.period.to.0)
+        );
+    }
+    if let Some([from, to]) = answer
+        .also_unusual
+        .map(|both| both.map(|at| format_second(at.0)))
+    {
+        text += &format!("another time looks unusual too: --from {from} --to {to}\n");
+    }
     if answer.period.with_dropped {
         text += "dropped traces were read too; a search finds those with --include-dropped\n";
     }

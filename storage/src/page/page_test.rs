@@ -94,6 +94,7 @@ fn values(rows: &mut dyn SpanRows, field: &Field) -> Vec<spandrel_model::query::
 /// The spans and bytes of each attribute key, if every third row does not count.
 fn key_sizes(rows: &mut dyn SpanRows) -> BTreeMap<spandrel_model::query::Value, (f64, f64)> {
     let request = SeriesRequest::from(CostRequest {
+        spans: Default::default(),
         tenant: TenantId::default(),
         by: CostBy::Key,
         from: UnixNanos(0),

@@ -18,8 +18,6 @@ use crate::limits::{MAX_CAUSES, MAX_EXPLAINED_ROOTS, MAX_NAMED_REASONS};
 /// The factor by which an operation must be slower for the summary to say so.
 const NOTABLY_SLOWER: f64 = Bar::SLIGHT.factor;
 
-pub(super) const STOPPED: &str = "Traces have stopped arriving.";
-
 /// `silent` has the services that have vanished.
 pub(super) fn answer(
     request: &ExplainRequest,
@@ -42,7 +40,9 @@ pub(super) fn answer(
     let may_fail = request.operation.is_some() || fails_more(record, root, &changes);
     let top = tree.first().filter(|_| !notes.is_biased);
     let effect = top.and_then(|row| effect(row, may_fail));
-    let (verdict, summary) = verdict(record, &changes, effect, &notes);
+    let has_vanished = record.totals[AFTER] == 0.0 && record.totals[BEFORE] >= ENOUGH_TRACES;
+    notes.has_stopped |= has_vanished && notes.receipt.is_complete() && !notes.is_biased;
+    let (verdict, summary) = verdict(request, record, &changes, effect, &notes);
     let [baseline, period] = [BEFORE, AFTER].map(|side| ExplainedPeriod {
         from: Instant(request.periods[side].start),
         to: Instant(request.periods[side].end),
@@ -73,6 +73,9 @@ pub(super) fn answer(
         callers,
         is_onset: false,
         is_over: false,
+        also_unusual: None,
+        has_stopped: notes.has_stopped,
+        is_biased: notes.is_biased,
         hints: notes.hints,
         is_estimate: [&baseline, &period]
             .iter()
@@ -87,6 +90,7 @@ pub(super) fn answer(
 
 /// The verdict and its sentences. `effect` is what the callers notice.
 fn verdict(
+    request: &ExplainRequest,
     record: &Record,
     causes: &[Change],
     effect: Option<String>,
@@ -101,13 +105,13 @@ fn verdict(
         ("changed", common_peer(record, causes).or(unnoticed))
     } else if !notes.has_doubt && notes.receipt.is_complete() {
         return ("unchanged", "Nothing has changed clearly.".to_owned());
-    } else if notes.has_stopped
-        || record.totals[AFTER] == 0.0
-            && record.totals[BEFORE] >= ENOUGH_TRACES
-            && notes.receipt.is_complete()
-            && !notes.is_biased
-    {
-        ("too_few_traces", Some(STOPPED.to_owned()))
+    } else if notes.has_stopped {
+        let sentence = if request.query.is_everything() {
+            "Traces have stopped arriving."
+        } else {
+            "No more traces meet these conditions."
+        };
+        ("too_few_traces", Some(sentence.to_owned()))
     } else if doubts::sizes(record)
         .iter()
         .any(|size| *size < ENOUGH_TRACES)
@@ -155,7 +159,7 @@ fn compare(
     for place in rearranged.into_iter().take(MAX_NAMED_REASONS) {
         let place = record.places.named(place);
         notes.hints.push(format!(
-            "{place} has new or renamed spans below it, and takes no longer"
+            "the operation {place} has new or renamed spans below it, and takes no longer"
         ));
     }
     for shift in record.shifts.iter().take(MAX_NAMED_REASONS) {
@@ -230,7 +234,7 @@ fn note_suspicions(record: &Record, slower: Option<Change>, notes: &mut Notes) {
     if let Some(root) = slower {
         let ([was, now], name) = (root.means.map(time), record.places.named(root.key.0));
         notes.hints.push(format!(
-            "{name} takes {now}, was {was}, but no span has changed enough to be a cause"
+            "the operation {name} takes {now}, was {was}, but no span has changed enough to be a cause"
         ));
         notes.has_doubt |= root.is_much_slower();
     }

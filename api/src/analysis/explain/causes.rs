@@ -89,6 +89,8 @@ impl Record {
             operation: self.places[change.silent.unwrap_or(place)].name.clone(),
             kind: kind.to_owned(),
             peer: self.peer(change),
+            callee: matches!(measure, Measure::Gap(_))
+                .then(|| self.places.service(place).to_owned()),
             call: match measure {
                 Measure::Calls(child) if change.silent.is_none() => {
                     Some(self.places[child].name.clone())

@@ -87,7 +87,7 @@ impl Chooser<'_> {
         }
         let draw = |dropped| self.draw(&self.traces, request.settled(AFTER), dropped);
         let mut drawn = draw(DroppedTraces::LeftOut).await?;
-        if !self.is_fair(&drawn) {
+        if !self.is_fair(&drawn) || drawn.is_thin() {
             drawn = draw(DroppedTraces::Included).await?;
         }
         Ok(drawn

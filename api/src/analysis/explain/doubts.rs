@@ -209,7 +209,7 @@ fn lost_traffic(
     (is_lost && !may_be_renamed).then(|| {
         let [was, now] = [was, now].map(|rate| number(60.0 * rate));
         format!(
-            "{} gets {now} requests a minute, was {was}: its callers may not reach it",
+            "the operation {} gets {now} requests a minute, was {was}: its callers may not reach it",
             record.places.named(root.place)
         )
     })
@@ -223,7 +223,7 @@ fn refusals(record: &Record, root: &Root) -> Option<String> {
     (is_known(AFTER) && has_baseline && now - was >= REFUSED_RISE).then(|| {
         let [was, now] = [was, now].map(percent);
         format!(
-            "{} refuses {now} of the requests with a status such as 401 or 404, was {was}",
+            "the operation {} refuses {now} of the requests with a status such as 401 or 404, was {was}",
             record.places.named(root.place)
         )
     })

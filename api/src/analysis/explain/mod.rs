@@ -56,7 +56,8 @@ use super::slots::{AnalysisSlots, offloaded};
 use super::survey::differences::healthy::{is_about_failure, without};
 use super::survey::differences::template::Template;
 use crate::dto::Explanation;
-use crate::input::scope::ScopeInput;
+use crate::input::scope::{ScopeInput, traces_within};
+use crate::input::time::Instant;
 
 /// The places of the two sides in a pair.
 const BEFORE: usize = 0;
@@ -180,13 +181,21 @@ pub(crate) async fn explain(
     let budget = Budget::new(request.timeout_ms);
     let _turn = slots.long_turn(budget.half()).await?;
     let mut found = None;
-    let candidates = if request.finds_onset {
+    let onset = if request.finds_onset {
         onset::periods(query, &request, budget.share(ONSET_PERCENT)).await
     } else {
         None
     };
+    let onset::Onset {
+        candidates,
+        unusual,
+    } = onset.unwrap_or_default();
     // Counts only suggest the times. Without a cause in them, the whole period is compared.
-    for (periods, is_onset) in candidates.into_iter().flatten() {
+    for (periods, is_onset) in candidates {
+        let named = &periods[AFTER];
+        let other = unusual
+            .iter()
+            .find(|it| it.end <= named.start || it.start >= named.end);
         let is_over = periods[AFTER].end < request.settled(AFTER).end;
         let moved = ExplainRequest {
             periods,
@@ -194,10 +203,11 @@ pub(crate) async fn explain(
             ..request.clone()
         };
         let answer = compare(query, admin, slots, moved, budget.half()).await?;
-        if !answer.causes.is_empty() || !is_onset && answer.summary.ends_with(answer::STOPPED) {
+        if !answer.causes.is_empty() || !is_onset && answer.has_stopped {
             found = Some(Explanation {
                 is_onset,
                 is_over,
+                also_unusual: other.map(|it| [it.start, it.end].map(Instant)),
                 ..answer
             });
             break;
@@ -226,7 +236,10 @@ async fn compare(
             .map(|file| file.policies.samplers(&request.tenant))
             .unwrap_or_default(),
         budget: budget.share(choice::TIME_PERCENT),
-        traces: request.scope.narrow(request.query.clone())?,
+        traces: match request.service {
+            Some(_) => request.scope.narrow(request.query.clone())?,
+            None => traces_within(request.scope.condition()?, request.query.clone()),
+        },
         request: &mut request,
     };
     let (samples, mut notes) = chooser.choose().await?;

@@ -27,15 +27,21 @@ const TINY_MS: f64 = 10.0;
 /// The least noise of the logarithm of a percentile, which comes from its buckets.
 const BUCKET_NOISE: f64 = 0.1;
 
-/// A baseline and a period, and whether the counts stand out in that period.
-pub(super) type Candidate<T> = ([T; 2], bool);
+/// The times that the counts suggest.
+#[derive(Default)]
+pub(super) struct Onset<T> {
+    /// A baseline, a period, and whether the counts stand out in that period. They are tried in this order.
+    pub(super) candidates: Vec<([T; 2], bool)>,
+    /// The run of steps that stands out most, and the greatest one apart from it.
+    pub(super) unusual: Vec<T>,
+}
 
-/// The periods in the order in which they are tried; `None` if no steps stand out, or the counts cannot be read.
+/// Returns `None` if no steps stand out, or the counts cannot be read.
 pub(super) async fn periods(
     query: &dyn Query,
     request: &ExplainRequest,
     budget: Budget,
-) -> Option<Vec<Candidate<Period>>> {
+) -> Option<Onset<Period>> {
     let (start, period) = (request.periods[BEFORE].start, request.settled(AFTER));
     let minutes = period.end.since(start).div_ceil(MOST_STEPS * Minute::NANOS);
     let input = StatisticsInput {
@@ -62,15 +68,20 @@ pub(super) async fn periods(
         .await
         .ok()??;
     let time = |at: usize| from.plus(at as u64 * step).min(request.periods[AFTER].end);
-    let times = |(steps, is_onset): Candidate<Range<usize>>| {
-        (steps.map(|own| time(own.start)..time(own.end)), is_onset)
-    };
-    Some(steps.into_iter().map(times).collect())
+    let times = |own: Range<usize>| time(own.start)..time(own.end);
+    let candidates = steps
+        .candidates
+        .into_iter()
+        .map(|(both, is_onset)| (both.map(times), is_onset));
+    Some(Onset {
+        candidates: candidates.collect(),
+        unusual: steps.unusual.into_iter().map(times).collect(),
+    })
 }
 
 /// The usual steps, and the run that stands out most in all operations together. It ends after the step `asked` begins.
 /// If it is over, the time since then comes first, because it must not hide lesser trouble that goes on.
-fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Vec<Candidate<Range<usize>>>> {
+fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Onset<Range<usize>>> {
     let length = operations.iter().map(Vec::len).min()?;
     let traffic = Vec::from_iter(
         (0..length).map(|at| operations.iter().map(|steps| steps[at].calls).sum::<u64>()),
@@ -90,19 +101,29 @@ fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Vec<Candidate
     let mut runs = Vec::from_iter(scores);
     runs.sort_by(|one, other| other.1.total_cmp(&one.1));
     let ((start, end), _) = *runs.first()?;
+    let mut apart = runs
+        .iter()
+        .map(|((from, to), _)| *from..*to)
+        .filter(|it| it.start > end || it.end < start);
+    let unusual = Vec::from_iter(std::iter::once(start..end).chain(apart.clone().next()));
     // The trouble may have begun late in the step before, and a few last steps may look healthy by chance.
     let (usual, goes_on) = (first..start - 1, |end| end + USUAL_STEPS > last);
-    if goes_on(end) {
-        return Some(vec![([usual, start..length], true)]);
-    }
-    let later = runs
-        .iter()
-        .find(|((from, to), _)| *from > end && goes_on(*to));
-    let since = later.map_or(end + 1, |((from, _), _)| *from)..length;
-    Some(vec![
-        ([usual.clone(), since], later.is_some()),
-        ([usual, start..end], true),
-    ])
+    let candidates = if goes_on(end) {
+        vec![([usual, start..length], true)]
+    } else {
+        let later = apart.find(|it| goes_on(it.end)).map(|it| it.start);
+        vec![
+            (
+                [usual.clone(), later.unwrap_or(end + 1)..length],
+                later.is_some(),
+            ),
+            ([usual, start..end], true),
+        ]
+    };
+    Some(Onset {
+        candidates,
+        unusual,
+    })
 }
 
 /// The duration, the failures and the silence of an operation.
@@ -194,6 +215,7 @@ mod tests {
             }))
         });
         trouble(&operations, 15)?
+            .candidates
             .pop()
             .map(|([_, period], _)| period)
     }

@@ -180,7 +180,11 @@ impl Tenants for FakeAccess {
 
     async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError> {
         let limit = LimitView {
-            limit: Limit::SpansPerSecond,
+            limit: if tenant.as_str() == "budgeted" {
+                Limit::KeptBytesPerDay
+            } else {
+                Limit::SpansPerSecond
+            },
             setting: Setting::Of(20_000),
             origin: Origin::Tier("gold".to_owned()),
             now: Some(31.5),

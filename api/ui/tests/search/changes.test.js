@@ -57,13 +57,23 @@ test("an incident that has ended says so, and hides neither a later one nor the 
     ]) {
       await page.goto(`/?namespace=${namespace}&from=${at(from)}&to=${at(to)}`);
       await page.getByRole("heading", { name }).waitFor();
+      if (namespace) continue;
+      await page.getByText("looks unusual too").getByRole("link").click();
+      await page.getByRole("heading", { name: "GET / fails in 100 %" }).waitFor();
     }
   }));
 
-test("a namespace has only its own calls, but is grouped by attributes of its callers", () =>
+test("a namespace has only its own calls and cost, but is grouped and searched by attributes of its callers", () =>
   stage.withPage(async (page) => {
     await page.goto("/calls?namespace=back&last=1h");
     assert.equal(await page.locator(".call code").innerText(), "SELECT back");
     await page.goto("/?namespace=back&last=1h&groupBy=customer");
     await page.getByRole("row", { name: /^a 1 0 %/ }).waitFor();
+    await page.goto('/?namespace=back&last=1h&q={span.customer="a"}');
+    await page.getByRole("heading", { name: "1 trace in all" }).waitFor();
+    await page.goto("/policies?namespace=back");
+    await page
+      .locator("#cost-by-field")
+      .getByRole("row", { name: /^back .*100 %/ })
+      .waitFor();
   }));

@@ -36,8 +36,8 @@ export function callTables(groups, period) {
 }
 
 /** @param {import("../explain/types.js").Explanation} answer */
-export function basis({ period: { read, traces }, hints }) {
-  if (hints.some((hint) => hint.includes("no ordinary traces")))
+export function basis({ period: { read, traces }, isBiased }) {
+  if (isBiased)
     return "Sampling has kept only unusual traces of some of this time, so the figures do not stand for all.";
   if (read === traces) return `The figures are those of ${counted(read, "trace")}.`;
   return `The figures are estimated from ${count(read)} of ${counted(traces, "trace")}, so a rare call may be missing.`;

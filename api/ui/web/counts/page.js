@@ -12,8 +12,10 @@ import { missing } from "../lib/receipt.js";
 import { offerScopes } from "../lib/scope.js";
 import { Query } from "../search/query.js";
 import { TimeRange } from "../search/range.js";
-import { lengthOf, Period, stepFor } from "./period.js";
+import { offerOwnScopes } from "./elsewhere.js";
+import { lengthOf, Period } from "./period.js";
 import { scoped } from "./scopes.js";
+import { stepFor } from "./step.js";
 
 /** @typedef {import("../lib/types.js").Receipt} Receipt */
 /** @typedef {import("./types.js").Statistics} Statistics */
@@ -143,7 +145,7 @@ export class CountsPage {
   /** @param {import("../lib/keys.js").Key[]} [keys] */
   start(keys = []) {
     startFrame();
-    offerScopes();
+    offerScopes().then(offerOwnScopes);
     addEventListener("popstate", () => this.run());
     listen([
       ...keys,

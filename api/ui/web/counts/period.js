@@ -2,14 +2,10 @@
 
 import { ZONE } from "../lib/format.js";
 import { stamp } from "../search/series/scale.js";
+import { HOUR_MS, MINUTE_MS } from "./step.js";
 
-const MINUTE_MS = 60_000;
-const HOUR_MS = 3_600_000;
 /** @type {Record<string, number>} */
 const UNITS = { m: MINUTE_MS, h: HOUR_MS, d: 24 * HOUR_MS };
-/** Longer ranges get steps of whole hours, for which a node reads hourly sums. */
-const LONGEST_BY_MINUTE_MS = 6 * HOUR_MS;
-const STEP_MINUTES = [1, 2, 5, 10, 15, 30];
 /** The counts of the last seconds may not have been saved and copied yet. */
 const DELAY_MS = 10_000;
 
@@ -20,17 +16,6 @@ const DELAY_MS = 10_000;
 export function lengthOf(range) {
   const [, number, unit] = /^(\d+)([mhd])$/.exec(range.get("last") ?? "") ?? [];
   return Number(number) * UNITS[unit];
-}
-
-/**
- * The parameter `step` for a range.
- * @param {number} lengthMs
- * @param {number} most steps
- */
-export function stepFor(lengthMs, most) {
-  const minutes = STEP_MINUTES.find((step) => step * MINUTE_MS * most >= lengthMs);
-  if (minutes && lengthMs <= LONGEST_BY_MINUTE_MS) return `${minutes}m`;
-  return `${Math.ceil(lengthMs / most / HOUR_MS)}h`;
 }
 
 export class Period {

@@ -3,7 +3,7 @@
 import { address, scope } from "../lib/address.js";
 import { ask } from "../lib/api.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
-import { stepFor } from "./period.js";
+import { stepFor } from "./step.js";
 
 /** The steps of the chart's range. As many before it show which versions are old. */
 const STEPS = 60;

@@ -32,9 +32,7 @@ function described(cause, answer) {
   const search = { from, to, include: withDropped ? "dropped" : null, selected: "all" };
   const key = attributes.at(0)?.key;
   const isNamed = operation !== "(new or rare operations)";
-  // A hop has the operation of its callee, also when the caller is blamed.
-  const owner =
-    (summary.startsWith(`${service}: the hop from ${service} to `) && cause.peer) || service;
+  const owner = cause.callee ?? service;
   const targets = {
     "Open a trace": example && spanAddress(example.traceId, example.spanId, example.kind),
     "Its last traces":

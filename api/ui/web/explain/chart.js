@@ -1,7 +1,7 @@
 // The durations around both periods, which are shaded and can be dragged.
 
-import { stepFor } from "../counts/period.js";
 import { markReleases } from "../counts/releases.js";
+import { stepFor } from "../counts/step.js";
 import { shape } from "../counts/svg.js";
 import { address, scope } from "../lib/address.js";
 import { ask } from "../lib/api.js";

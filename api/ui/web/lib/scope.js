@@ -1,11 +1,11 @@
 // The choice of an environment and a namespace, which travels from page to page.
 
-import { address, parameters, scope, setParameters, timeRange } from "./address.js";
+import { address, scope, setParameters, timeRange } from "./address.js";
 import { ask } from "./api.js";
-import { byId, element, inputById, offer, oneLine } from "./dom.js";
+import { element, inputById, offer, oneLine } from "./dom.js";
 
 /** @param {{ environment?: string, namespace?: string }} one */
-function choice({ environment = "", namespace = "" }) {
+export function choice({ environment = "", namespace = "" }) {
   const parts = [environment, namespace && `namespace ${namespace}`].filter(Boolean);
   return [
     JSON.stringify({ environment, namespace }),
@@ -23,7 +23,7 @@ function choose(value) {
 export const scopeButton = (text, value = choice({})[0]) =>
   element("button", { type: "button", class: "boxed", click: () => choose(value) }, text);
 
-/** Fills the list `scopes`. The page works without its further choices. */
+/** Fills the list `scopes`, and returns the services with their scopes if all are known. The page works without them. */
 export async function offerScopes() {
   const [list, all, chosen] = [inputById("scopes"), choice({}), choice(scope())];
   /** @param {string[][]} further */
@@ -50,25 +50,5 @@ export async function offerScopes() {
       [{ environment: one.environment }, { namespace: one.namespace }, one].map(choice),
     ),
   );
-  if (!counts?.isCut) offerOwnScopes(named);
-}
-
-/**
- * A trace may cross scopes, so a link may name a service outside the chosen one. The page does not switch by itself,
- * because a service that has stopped in production would then show its figures of staging.
- * @param {import("../counts/types.js").Series[]} series
- */
-function offerOwnScopes(series) {
-  const inPath = /\/services\/([^/]+)$/.exec(location.pathname)?.[1];
-  const service = inPath ? parameters().get("name") || inPath : parameters().get("service");
-  const parts = /** @type {("environment" | "namespace")[]} */ (Object.keys(scope()));
-  const own = series
-    .filter((one) => one.service === service)
-    .map((one) => choice(Object.fromEntries(parts.map((part) => [part, one[part] || "(none)"]))));
-  const labels = new Map(own.map(([value, label]) => [value, label]));
-  if (labels.size === 0 || labels.has(choice(scope())[0])) return;
-  const note = element("p", {}, `This service has no spans in ${choice(scope())[1]}.`);
-  for (const [value, label] of labels) note.append(" ", scopeButton(`Show it in ${label}`, value));
-  document.getElementById("summary")?.before(note);
-  byId("range").addEventListener("change", () => note.remove());
+  return counts?.isCut ? [] : named;
 }

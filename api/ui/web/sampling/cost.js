@@ -1,10 +1,11 @@
 // The cost of the kept traces, by the values of a field and by attribute.
 
-import { address, parameters, setParameters } from "../lib/address.js";
+import { address, parameters, scope, setParameters } from "../lib/address.js";
 import { ask, isAbort } from "../lib/api.js";
 import { byId, element, fill, foreign, inputById, offer, oneLine, prose } from "../lib/dom.js";
 import { count, percent, sentence, size, valueText } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
+import { offerScopes } from "../lib/scope.js";
 import { failure, table } from "./table.js";
 
 /** @typedef {import("../lib/types.js").Schemas} Schemas */
@@ -24,6 +25,7 @@ export function startCost() {
   by.value = parameters().get("by") ?? FIELDS[0];
   fill(byId("fields"), ...FIELDS.map((value) => element("option", { value })));
   offer("cost-last", RANGES, parameters().get("last") ?? RANGES[0][0]);
+  offerScopes();
   let running = new AbortController();
   const load = async () => {
     running.abort();
@@ -54,7 +56,7 @@ export function startCost() {
 async function draw(place, question, signal) {
   try {
     /** @type {Cost} */
-    const cost = await ask(address("/v1/cost", question), { signal });
+    const cost = await ask(address("/v1/cost", { ...question, ...scope() }), { signal });
     const gap = missing(cost.receipt);
     fill(
       place,

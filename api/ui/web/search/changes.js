@@ -1,6 +1,5 @@
 // The first thing on the first page: what has changed in its time range, or that nothing did.
 
-import { causeItems } from "../explain/causes.js";
 import { address } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
@@ -34,23 +33,27 @@ export class Changes {
     this.running = new AbortController();
     const { signal } = this.running;
     const path = address("/v1/explain", { ...Object.fromEntries(range), findOnset: "true" });
-    const parts = await ask(path, { signal }).then(described, (error) => [
-      element("h2", {}, "The search for changes has failed."),
-      element("p", { class: "error" }, prose(sentence(message(error)))),
-    ]);
+    const parts = await ask(path, { signal })
+      .then(described)
+      .catch((error) => [
+        element("h2", {}, "The search for changes has failed."),
+        element("p", { class: "error" }, prose(sentence(message(error)))),
+      ]);
     if (signal.aborted) return;
     fill(this.place, ...parts);
     /** @type {import("../limits/main.js").Tenant | null} */
     const tenant = await ask(address("/v1/tenant"), { signal }).catch(() => null);
     if (!tenant?.failedTracesOverBudget) return;
-    const text = `The daily budget has dropped ${counted(tenant.failedTracesOverBudget, "failed trace")} in the last 24 hours.`;
+    const text = `The daily budget has dropped at least ${counted(tenant.failedTracesOverBudget, "failed trace")} in the last 24 hours.`;
     this.place.append(element("a", { class: "error", href: address("/limits") }, text));
   }
 }
 
 /** @param {import("../explain/types.js").Explanation} answer */
-function described(answer) {
-  const { period, baseline, verdict, isOver } = answer;
+async function described(answer) {
+  const causes =
+    answer.causes.length > 0 ? (await import("../explain/causes.js")).causeItems(answer) : [];
+  const { period, baseline, verdict, isOver, alsoUnusual } = answer;
   const [now, before] = [period, baseline].map(
     ({ from, to }) => `${minute(from)} to ${minute(to)}`,
   );
@@ -76,11 +79,22 @@ function described(answer) {
       ),
       element("p", { class: "soft" }, `${title}Compared ${now} with ${before} ${ZONE}. `, details),
     ),
-    element("ol", { class: "causes" }, ...causeItems(answer)),
+    element("ol", { class: "causes" }, ...causes),
+    alsoUnusual ? otherTime(alsoUnusual) : null,
     ...[answer.receipt.complete ? null : missing(answer.receipt), ...doubts].map(
       (text) => text && element("p", { class: "soft" }, prose(text)),
     ),
   ];
+}
+
+/** @param {string[]} times */
+function otherTime([from, to]) {
+  const link = element(
+    "a",
+    { href: address("/", { from, to }) },
+    `${minute(from)} to ${minute(to)}`,
+  );
+  return element("p", {}, "The time from ", link, " looks unusual too.");
 }
 
 /** @param {string} instant */

@@ -24,6 +24,12 @@ pub struct CostArgs {
     /// The range of time.
     #[command(flatten)]
     pub range: StartRange,
+    /// Only spans of this deployment.environment.name
+    #[arg(long)]
+    pub environment: Option<String>,
+    /// Only spans of this service.namespace
+    #[arg(long)]
+    pub namespace: Option<String>,
     /// Most rows, the largest first; at most 1000 [default: 20]
     #[arg(long)]
     pub limit: Option<u32>,
@@ -40,6 +46,7 @@ pub(super) async fn run(args: CostArgs) -> anyhow::Result<()> {
     (parameters.by, parameters.limit) = (args.by, args.limit);
     (parameters.from, parameters.to, parameters.last) =
         (args.range.from, args.range.to, args.range.last);
+    (parameters.environment, parameters.namespace) = (args.environment, args.namespace);
     let cost = connect(&client).await?.cost(&parameters).await?;
     answer(&client, &cost, &render(&cost))
 }

@@ -51,6 +51,8 @@ impl fmt::Display for CostBy {
 pub struct CostRequest {
     /// The tenant that owns the spans.
     pub tenant: TenantId,
+    /// The spans that count.
+    pub spans: Predicate,
     /// The rows.
     pub by: CostBy,
     /// Start of the range.
@@ -66,7 +68,7 @@ pub struct CostRequest {
 impl From<CostRequest> for SeriesRequest {
     fn from(request: CostRequest) -> Self {
         let aggregation = Aggregation {
-            spans: Spansets::Filter(Predicate::default()),
+            spans: Spansets::Filter(request.spans),
             function: Function::Cost,
             by: match request.by {
                 CostBy::Field(field) => vec![field],

@@ -463,7 +463,9 @@ fn smaller_changes_count_if_a_request_is_much_slower() {
     check(&slower(2_900), &["prices slower"]);
     let slight = slower(2_400);
     check(&slight, &[]);
-    assert!(slight.hints[0].starts_with("POST /checkout of web takes 2.4 s, was 2 s"));
+    assert!(
+        slight.hints[0].starts_with("the operation POST /checkout of web takes 2.4 s, was 2 s")
+    );
     let shared = explained(|_, later| {
         let services = ["a", "b", "c", "d", "e", "f", "g", "h"];
         shop(services.map(|name| call(1, serve(name, "GET /", 8, [select(pick(later, 12, 4))]))))
@@ -490,7 +492,7 @@ fn lost_and_refused_requests_are_no_good_news() {
     for (answer, hint) in [
         (
             lost,
-            "POST /checkout of web gets 0 requests a minute, was 12",
+            "the operation POST /checkout of web gets 0 requests a minute, was 12",
         ),
         (refused, "GET / of web refuses 50 % of the requests"),
     ] {

@@ -14,6 +14,7 @@ use super::super::places::{PlaceId, Places};
 use super::super::record::Record;
 use super::super::values::Values;
 use super::super::{AFTER, ExplainRequest};
+use super::add;
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::dto::{CallGroup, CallTotals, ExampleSpan};
@@ -111,6 +112,7 @@ impl Calls {
                         input,
                         output,
                     ],
+                    1.0,
                 );
                 part.slowest = part
                     .slowest
@@ -182,10 +184,7 @@ fn row(record: &Record, key: &Key, parts: &[Part]) -> Option<CallGroup> {
     let [before, after] = [0, 1].map(|side| {
         let (mut sums, read) = ([0.0; 5], of_side(side).count() as u64);
         for part in of_side(side) {
-            add(
-                &mut sums,
-                part.sums.map(|sum| sum * record.traces[part.trace].sent),
-            );
+            add(&mut sums, part.sums, record.traces[part.trace].sent);
         }
         let [calls, errors, total_ms, input_tokens, output_tokens] = sums.map(short);
         (read > 0).then_some(CallTotals {
@@ -224,12 +223,6 @@ fn row(record: &Record, key: &Key, parts: &[Part]) -> Option<CallGroup> {
         },
         query: None,
     })
-}
-
-fn add(sums: &mut [f64; 5], more: [f64; 5]) {
-    sums.iter_mut()
-        .zip(more)
-        .for_each(|(sum, more)| *sum += more);
 }
 
 /// The key of each span that counts. Several libraries may record one call, each inside the other. The innermost model or
@@ -302,7 +295,7 @@ fn key_of(trace: &Measured<'_>, at: usize) -> Option<Key> {
     }
 }
 
-/// What a span says of a language model, by the conventions of OpenTelemetry or OpenInference.
+/// The facts of a call of a language model, by the conventions of OpenTelemetry or OpenInference.
 #[derive(Default)]
 struct Model<'a> {
     /// The key and the value.

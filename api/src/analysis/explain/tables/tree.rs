@@ -8,6 +8,7 @@ use super::super::changes::Change;
 use super::super::measure::{Measured, ms};
 use super::super::places::{PlaceId, Places};
 use super::super::record::{Measure, Record};
+use super::add;
 use crate::analysis::outline::Merged;
 use crate::analysis::spans::Name;
 use crate::analysis::survey::differences::template::Template;
@@ -217,11 +218,5 @@ impl CallTree {
             }
         }
         rows.retain(|(node, _)| kept.binary_search(node).is_ok());
-    }
-}
-
-fn add(sums: &mut Sums, more: Sums, weight: f64) {
-    for (sum, more) in sums.iter_mut().zip(more) {
-        *sum += weight * more;
     }
 }
