@@ -494,7 +494,10 @@ fn lost_and_refused_requests_are_no_good_news() {
             lost,
             "the operation POST /checkout of web gets 0 requests a minute, was 12",
         ),
-        (refused, "GET / of web refuses 50 % of the requests"),
+        (
+            refused,
+            "the operation GET / of web refuses 50 % of the requests",
+        ),
     ] {
         assert_eq!(answer.verdict, "too_few_traces");
         assert!(answer.hints[0].starts_with(hint), "{:?}", answer.hints);
