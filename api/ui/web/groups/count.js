@@ -36,7 +36,7 @@ export async function countGroups({ q, key, range, signal }) {
       return countAll();
     });
   // Every span of a process has the attributes of its resource, so only its requests count.
-  const carriers = `{ span${field} != nil || resource${field} != nil && (kind = server || kind = consumer || span:parentID = "0") }`;
+  const carriers = `{ span${field} != nil || (resource${field} != nil && (kind = server || kind = consumer || span:parentID = "0")) }`;
   let spans = q ? `${q} | { ${field} != nil }` : carriers;
   let counts = await count();
   // A customer is often named only on the first span of a trace.
