@@ -94,7 +94,7 @@ pub(crate) async fn for_dry_run(
     warnings
 }
 
-/// The services and keys that no span has, each as the test that would find it and a sentence, and whether all were checked.
+/// The services, operations and keys that no span has, each as the test that would find it and a sentence, and whether all were checked.
 async fn missing_names(probe: Probe<'_>, conditions: &[Predicate]) -> (Vec<(Test, String)>, bool) {
     let tests = Vec::from_iter(conditions.iter().flat_map(Predicate::tests));
     let (mut missing, mut is_complete) = (Vec::new(), true);
@@ -118,6 +118,8 @@ async fn missing_names(probe: Probe<'_>, conditions: &[Predicate]) -> (Vec<(Test
                 test.clone(),
                 near.unwrap_or_else(|| format!("no service `{}`", shown(name))),
             )
+        } else if let Test::Operation(name) = test {
+            (test.clone(), format!("no operation `{}`", shown(name)))
         } else if let Some((scope, key)) = attribute(test) {
             if keys
                 .as_ref()

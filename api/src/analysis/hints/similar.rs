@@ -65,7 +65,9 @@ fn similarity(wanted: &str, name: &str) -> f64 {
     if other_keys(&wanted).any(|other| other == name) {
         return 1.0;
     }
-    if wanted.len() >= MIN_CONTAINED_BYTES && name.contains(&wanted) {
+    // One slip of the fingers changes much of a short name.
+    let is_near = || name.contains(&wanted) || strsim::osa_distance(&wanted, &name) == 1;
+    if wanted.len() >= MIN_CONTAINED_BYTES && is_near() {
         return MIN_SIMILARITY.max(similarity);
     }
     similarity

@@ -135,7 +135,7 @@ async fn names_that_no_span_has_get_a_warning() {
 - {name: a, type: string_attribute, key: shop.contry, values: [CH]}
 - {name: b, type: string_attribute, key: order.id, values: [rare]}
 - {name: c, type: traceql, query: '{ resource.service.name = "paymnt" || span.zone = "a" }'}
-- {name: d, type: traceql, query: '{ resource.service.name = "gateway" && span.items > 9 }'}
+- {name: d, type: traceql, query: '{ resource.service.name = "gateway" && span.items > 9 || name = "chrage" }'}
 - {name: e, type: string_attribute, key: service.name, values: [gatewy, payment]}
 "#;
     let node = crate::queries::shop().await;
@@ -143,6 +143,7 @@ async fn names_that_no_span_has_get_a_warning() {
     let expected = json!([
         "the tenant's spans have no attribute `shop.contry`; did you mean shop.country?",
         "the tenant's spans have no attribute `zone` in this time",
+        "the tenant's spans have no operation `chrage`",
         "the tenant's spans have no service `gatewy`; did you mean gateway?",
         "the tenant's spans have no service `paymnt`; did you mean payment?",
     ]);
