@@ -240,9 +240,6 @@ pub const TRACES_READ_AT_ONCE: usize = 4;
 pub const MAX_SURVEYED_TRACE_BYTES: usize = 5 << 20;
 /// Longest key that is compared, in bytes. Keys of the semantic conventions are far shorter.
 pub const MAX_SURVEYED_TEXT_BYTES: usize = 256;
-/// Longest value that is compared, and the part of a message or statement that is grouped, in bytes. Most statements of
-/// an ORM fit; longer values are stack traces and bodies.
-pub const MAX_SURVEYED_VALUE_BYTES: usize = 1_024;
 /// Most distinct attributes of one trace that are compared. A trace of 1,000 spans has some 10,000, mostly ids.
 pub const MAX_SURVEYED_TRACE_VALUES: usize = 20_000;
 /// Most values that a comparison counts, of 64 bytes each, plus the text of values that occurred twice. Beyond the

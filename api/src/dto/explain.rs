@@ -120,12 +120,16 @@ pub struct Cause {
 
 /// An attribute value without which three quarters of a change vanish, or which is new and on all its spans.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Carrier {
     /// Its key.
     pub key: String,
     /// Its value as text.
     pub value: String,
+    /// Further values of this key, if several carry the change together.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_values: Vec<String>,
     /// The service that has it, if that is not the service of the cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,

@@ -427,3 +427,16 @@ async fn an_outlier_is_found_although_the_sample_lacks_it() {
         [9_000.0]
     );
 }
+
+/// Each id took one of the places for root operations, so most healthy traces counted under none.
+#[tokio::test]
+async fn roots_with_ids_are_counted_together() {
+    let traces = (0..600).map(|number| {
+        let mut one = stored(number, number.into(), 10);
+        one.found.root_operation = format!("GET /users/{number}");
+        if number % 6 == 0 { one.failed() } else { one }
+    });
+    let answer = ask(&node(traces.collect()).await, "traces/differences", "").await;
+    let figures = ["operation", "selected", "others"].map(|field| &answer["operations"][0][field]);
+    assert_eq!(json!(figures), json!(["GET /users/…", 100, 500]));
+}

@@ -44,6 +44,7 @@ pub mod span_tree;
 pub mod splitmix;
 pub mod summary;
 pub mod survey;
+pub mod template;
 pub mod tenancy;
 pub mod text_file;
 pub mod traceql;

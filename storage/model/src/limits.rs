@@ -95,6 +95,9 @@ pub const SURVEY_SAMPLE_TRACES: usize = 1_000;
 pub const MAX_SURVEY_ROOTS: usize = 200;
 /// Only a selected trace adds a root operation beyond so many, so that a rare failure finds room among many operations.
 pub const MAX_UNSELECTED_ROOTS: usize = 128;
+/// Longest value that is compared, and the part of a message or statement that is grouped, in bytes. Most statements of
+/// an ORM fit; longer values are stack traces and bodies.
+pub const MAX_SURVEYED_VALUE_BYTES: usize = 1_024;
 /// Outcomes that a survey tells apart: keeps and drops of two whole sets of policies.
 pub const MAX_SURVEY_OUTCOMES: usize = 4 * MAX_POLICIES;
 /// Example traces of each outcome.

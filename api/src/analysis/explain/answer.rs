@@ -156,6 +156,9 @@ fn compare(
     notes: &mut Notes,
 ) -> Vec<Change> {
     let (mut causes, rearranged) = record.changes(Bar::CAUSE);
+    if causes.is_empty() {
+        causes = record.changes_of_kinds();
+    }
     for place in rearranged.into_iter().take(MAX_NAMED_REASONS) {
         let place = record.places.named(place);
         notes.hints.push(format!(

@@ -1,5 +1,6 @@
-//! Compares the spans of a few processes alone, because they hardly move the mean of all: those of a new version, and those
-//! of a pod or zone that carries a small change. Their baseline gets their mix of regions, hosts, customers and roots.
+//! Compares a few spans alone, because they hardly move the mean of all: those of a new version, of a pod or zone that
+//! carries a small change, and of one customer or operation of GraphQL. Their baseline gets their mix of regions, hosts,
+//! customers and roots.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use super::changes::{Bar, Change};
 use super::mix::{Member, Mix};
 use super::record::{Key, Measure, Observation, Record};
 use super::statistics::Points;
-use super::values::{SetId, ValueId};
+use super::values::{SetId, Value, ValueId};
 use super::{AFTER, BEFORE};
 
 /// A version is new if its share of its service's traffic has grown by this factor. A rollout may begin in the baseline.
@@ -18,11 +19,13 @@ const NEW_FACTOR: usize = 4;
 const MOST_VERSIONS: usize = 4;
 /// The most small changes whose carriers are tested.
 const MOST_FAINT: usize = 10;
+/// The most customers and operations of GraphQL that are tested.
+const MOST_KINDS: usize = 50;
 
 /// The spans of one process in one trace: the number of the trace, and the resource.
 pub(super) type Visit = (usize, SetId);
 
-/// The processes that have one value of a resource attribute.
+/// The processes that have one value of a resource attribute, or the requests with one trait.
 pub(super) struct Canary {
     pub(super) value: ValueId,
     /// Their visits in the period and those of the baseline, each with the factor for the weight of its trace.
@@ -83,11 +86,18 @@ impl Record {
         versions.map(|(version, _)| version).collect()
     }
 
-    /// A pod is compared with its own past, and a version with the other versions.
+    /// A pod or a kind of request is compared with its own past, and a version with the other versions.
     pub(super) fn canary(&self, value: ValueId) -> Canary {
+        let Value { owner, key, text } = self.values.value(value);
+        if !owner.is_resource {
+            let visits = self.visits.values().flatten().flatten();
+            let factors = self
+                .match_mix(visits.filter(|one| self.traces[one.0].traits.get(key) == Some(text)));
+            return Canary { value, factors };
+        }
         let has = |visit: &&Visit| self.values.set(visit.1).contains(&value);
-        let is_version = self.values.value(value).key == VERSION;
-        let visits = self.visits.get(&self.values.value(value).owner.service);
+        let is_version = key == VERSION;
+        let visits = self.visits.get(&owner.service);
         let chosen = visits.into_iter().flat_map(|[before, after]| {
             let usual = before.iter().filter(|one| !(is_version && has(one)));
             usual.chain(after.iter().filter(has))
@@ -96,11 +106,14 @@ impl Record {
         Canary { value, factors }
     }
 
-    /// The large change of a key in a new version; of several, the one that has lost most time.
+    /// The large change of a key in a new version.
     pub(super) fn change_of_release(&self, key: Key, bar: Bar) -> Option<Change> {
-        let releases = self.releases.get(&self.places[key.0].service)?;
-        let all = (!releases.is_empty()).then(|| self.compared(key))?;
-        let changes = releases
+        self.greatest_change(self.releases.get(&self.places[key.0].service)?, key, bar)
+    }
+
+    fn greatest_change(&self, canaries: &[Canary], key: Key, bar: Bar) -> Option<Change> {
+        let all = (!canaries.is_empty()).then(|| self.compared(key))?;
+        let changes = canaries
             .iter()
             .filter_map(|one| self.change_of(one, key, &all, bar));
         changes.max_by(|one, other| one.lost_ms().total_cmp(&other.lost_ms()))
@@ -124,6 +137,32 @@ impl Record {
             .iter()
             .take(MOST_FAINT)
             .filter_map(of_carrier)
+            .collect()
+    }
+
+    /// The times and failures that have changed much for one customer or operation of GraphQL.
+    pub(super) fn changes_of_kinds(&self) -> Vec<Change> {
+        let (values, mut counts) = (self.values.of_spans(), BTreeMap::<_, usize>::new());
+        let traits = self.of_side(AFTER).flat_map(|one| &one.traits);
+        for value in traits.filter_map(|(key, text)| values.get(&(key, text))) {
+            *counts.entry(*value).or_default() += 1;
+        }
+        let mut kinds = Vec::from_iter(
+            counts
+                .into_iter()
+                .filter(|(_, count)| *count >= Bar::KIND.canary_traces),
+        );
+        kinds.sort_by_key(|(_, count)| Reverse(*count));
+        let kinds = Vec::from_iter(
+            kinds
+                .iter()
+                .take(MOST_KINDS)
+                .map(|(value, _)| self.canary(*value)),
+        );
+        let keys = self
+            .suspect_keys()
+            .filter(|key| matches!(key.1, Measure::Time | Measure::Failed));
+        keys.filter_map(|key| self.greatest_change(&kinds, key, Bar::KIND))
             .collect()
     }
 

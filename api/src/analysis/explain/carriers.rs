@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::changes::Change;
+use super::changes::{Bar, Change};
+use super::mix::names_sender;
 use super::record::{Observation, Record};
 use super::statistics::{CERTAIN, LEAST_TRACES, Points};
-use super::values::ValueId;
+use super::values::{Value, ValueId};
 use crate::limits::MAX_CARRIER_VALUES;
 
 pub(super) const VERSION: &str = "service.version";
@@ -15,6 +16,8 @@ const KNOWN_KEYS: [&str; 4] = [VERSION, "k8s.pod.name", "host.name", "service.in
 /// The share of a change that may remain without its carrier.
 const MOST_REMAINING: f64 = 0.25;
 const MOST_CARRIERS: usize = 3;
+/// The most values of one key that carry a change together.
+const MOST_FELLOWS: usize = 8;
 
 impl Record {
     /// The narrowest comes first.
@@ -41,14 +44,10 @@ impl Record {
         found.retain(|(value, _)| self.carries(*value, change, sides));
         found.sort_by_key(|&(value, count)| {
             let value = self.values.value(value);
-            let fame = KNOWN_KEYS
-                .iter()
-                .position(|key| *key == value.key)
-                .unwrap_or(KNOWN_KEYS.len());
             (
                 count,
                 value.owner.service != change.service,
-                fame,
+                fame(&value.key),
                 &value.key,
                 &value.text,
             )
@@ -78,6 +77,80 @@ impl Record {
             .take(MOST_CARRIERS)
             .map(|(value, _)| value)
             .collect()
+    }
+
+    /// Several pods, versions or customers that carry a change together, the worst first. If one value carries most of it,
+    /// they are those of its key.
+    pub(super) fn fellows(
+        &self,
+        change: &Change,
+        sides: &[Vec<Observation>; 2],
+        carrier: Option<ValueId>,
+    ) -> Option<Vec<ValueId>> {
+        let sets = sides[1].iter().flat_map(|one| one.sets);
+        let mut keys = BTreeMap::<_, Vec<_>>::new();
+        for number in BTreeSet::from_iter(sets.flat_map(|set| self.values.set(set))) {
+            let Value { owner, key, .. } = self.values.value(*number);
+            if KNOWN_KEYS.contains(&key.as_str()) || names_sender(key) {
+                keys.entry((
+                    owner.service != change.service,
+                    fame(key),
+                    key,
+                    owner.service,
+                ))
+                .or_default()
+                .push(*number);
+            }
+        }
+        let mut wanted = keys
+            .into_values()
+            .filter(|all| carrier.is_none_or(|it| all.contains(&it)));
+        wanted.find_map(|all| {
+            self.changed_among(&all, change, sides)
+                .filter(|some| carrier.is_none_or(|it| some.contains(&it)))
+        })
+    }
+
+    /// The values whose spans have changed, if they are a few and the other spans have not.
+    fn changed_among(
+        &self,
+        values: &[ValueId],
+        change: &Change,
+        sides: &[Vec<Observation>; 2],
+    ) -> Option<Vec<ValueId>> {
+        let part = |wanted: &dyn Fn(&Observation) -> bool| {
+            let [before, after] = sides
+                .each_ref()
+                .map(|side| Vec::from_iter(side.iter().copied().filter(wanted)));
+            // A new pod has no past of its own.
+            [
+                if before.len() < LEAST_TRACES {
+                    sides[0].clone()
+                } else {
+                    before
+                },
+                after,
+            ]
+        };
+        let tested = |own: &_| self.change_between(change.key, own, Bar::SUSPICION);
+        let own = values.iter().filter_map(|value| {
+            Some((
+                tested(&part(&|one| self.has(one, *value)))?.lost_ms(),
+                *value,
+            ))
+        });
+        let mut changed = Vec::from_iter(own);
+        changed.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let changed = Vec::from_iter(changed.into_iter().map(|(_, value)| value));
+        let [inside, outside] = [true, false]
+            .map(|has| part(&|one| changed.iter().any(|it| self.has(one, *it)) == has));
+        let [now, others_were, others] =
+            [&inside[1], &outside[0], &outside[1]].map(|side| Points::of(self, side));
+        let remaining = (others.mean() - others_were.mean()) / (change.means[1] - change.means[0]);
+        ((2..=MOST_FELLOWS).contains(&changed.len())
+            && remaining <= MOST_REMAINING
+            && now.errors_from(&others, change.key.1.scale()) >= CERTAIN)
+            .then_some(changed)
     }
 
     pub(super) fn has(&self, observation: &Observation, value: ValueId) -> bool {
@@ -111,6 +184,13 @@ impl Record {
             || usual.weight() > early.weight()
                 && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING
     }
+}
+
+fn fame(key: &str) -> usize {
+    KNOWN_KEYS
+        .iter()
+        .position(|known| *known == key)
+        .unwrap_or(KNOWN_KEYS.len())
 }
 
 /// Whether an attribute of a span has the address of a process.

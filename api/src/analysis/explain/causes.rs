@@ -76,13 +76,22 @@ impl Record {
         if let Some(value) = change.canary.filter(|it| !carriers.contains(it)) {
             carriers.insert(0, value);
         }
-        let attributes = Vec::from_iter(carriers.iter().map(|value| self.carrier(*value, change)));
+        let fellows = change
+            .silent
+            .is_none()
+            .then(|| self.fellows(change, &sides, carriers.first().copied()));
+        let carriers = match fellows.flatten() {
+            Some(fellows) => vec![fellows],
+            None => carriers.into_iter().map(|value| vec![value]).collect(),
+        };
+        let first = carriers.first().map_or(&[][..], Vec::as_slice);
+        let attributes = Vec::from_iter(carriers.iter().map(|values| self.carrier(values, change)));
         let ((kind, unit), means) = (kind_and_unit(change), self.shown_means(change, &sides));
         let inside = carriers
             .first()
-            .and_then(|value| self.figure_with(*value, change, &sides, means[AFTER]));
+            .and_then(|values| self.figure_with(values, change, &sides, means[AFTER]));
         let reason = self.reason(change, &sides[AFTER]).unwrap_or_default();
-        let [usual, example] = self.examples(change, sides, carriers.first().copied());
+        let [usual, example] = self.examples(change, sides, first.first().copied());
         let service = self.places.services.text(change.service);
         Cause {
             service: service.to_owned(),
@@ -109,7 +118,7 @@ impl Record {
                 inside.unwrap_or_default()
             ),
             attributes,
-            query: narrowing.to(&self.query(change, example.as_ref(), carriers.first().copied())),
+            query: narrowing.to(&self.query(change, example.as_ref(), first)),
             example: example.map(|one| self.example(&one)),
             baseline_example: usual.map(|one| self.example(&one)),
         }
@@ -141,12 +150,14 @@ impl Record {
     /// The clause with the figure of the spans that have a carrier, unless that is about the `mean` of all.
     fn figure_with(
         &self,
-        carrier: ValueId,
+        carriers: &[ValueId],
         change: &Change,
         sides: &[Vec<Observation>; 2],
         mean: f64,
     ) -> Option<String> {
-        let inside = sides[AFTER].iter().filter(|one| self.has(one, carrier));
+        let inside = sides[AFTER]
+            .iter()
+            .filter(|one| carriers.iter().any(|it| self.has(one, *it)));
         let own = self.shown_mean(change, &Vec::from_iter(inside.copied()));
         let text = match change.key.1.scale() {
             Scale::Time => time(own),
@@ -156,12 +167,17 @@ impl Record {
         ((own - mean).abs() > SAME_FIGURE * mean).then(|| format!(" ({text} there)"))
     }
 
-    fn carrier(&self, value: ValueId, change: &Change) -> Carrier {
-        let value = self.values.value(value);
+    /// `values` has at least one.
+    fn carrier(&self, values: &[ValueId], change: &Change) -> Carrier {
+        let value = self.values.value(values[0]);
         let other = Some(value.owner.service).filter(|service| *service != change.service);
         Carrier {
             key: value.key.clone(),
             value: value.text.clone(),
+            other_values: values[1..]
+                .iter()
+                .map(|it| self.values.value(*it).text.clone())
+                .collect(),
             service: other.map(|service| self.places.services.text(service).to_owned()),
         }
     }
@@ -285,7 +301,7 @@ impl Record {
         &self,
         change: &Change,
         example: Option<&Observation>,
-        carrier: Option<ValueId>,
+        carriers: &[ValueId],
     ) -> String {
         let (places, (place, measure)) = (&self.places, change.key);
         let of_service = |service| {
@@ -295,12 +311,24 @@ impl Record {
             )
         };
         let (mut own, mut elsewhere) = (places.conditions(place), None);
-        if let Some((number, example)) = carrier
+        if let Some((number, example)) = carriers
+            .first()
+            .copied()
             .zip(example)
             .filter(|(value, example)| self.has(example, *value))
         {
             let value = self.values.value(number);
-            let condition = format!(" && any.{} = {}", quoted(&value.key), quoted(&value.text));
+            let equals = |it: &ValueId| {
+                format!(
+                    "any.{} = {}",
+                    quoted(&value.key),
+                    quoted(&self.values.value(*it).text)
+                )
+            };
+            let condition = format!(
+                " && ({})",
+                Vec::from_iter(carriers.iter().map(equals)).join(" || ")
+            );
             if [0, 2]
                 .iter()
                 .any(|at| self.values.set(example.sets[*at]).contains(&number))
@@ -359,6 +387,7 @@ fn clause(
     Carrier {
         key,
         value,
+        other_values,
         service,
     }: &Carrier,
 ) -> String {
@@ -366,6 +395,9 @@ fn clause(
         .as_ref()
         .map(|service| format!(" of {service}"))
         .unwrap_or_default();
+    let value = other_values
+        .iter()
+        .fold(value.clone(), |all, next| format!("{all} or {next}"));
     match key.as_str() {
         VERSION => format!(", in version {value}{of}"),
         "k8s.pod.name" => format!(", on pod {value}{of}"),

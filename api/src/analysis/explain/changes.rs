@@ -52,6 +52,12 @@ impl Bar {
         canary_traces: LEAST_TRACES,
         ..Self::CAUSE
     };
+    /// Each kind of request multiplies the tests, and with them the differences by chance.
+    pub(super) const KIND: Self = Self {
+        errors: CERTAIN + 1.0,
+        factor: 2.0,
+        ..Self::CAUSE
+    };
     pub(super) const SLIGHT: Self = Self {
         factor: 1.1,
         ..Self::CAUSE
@@ -78,7 +84,7 @@ pub(super) struct Change {
     pub(super) service: Name,
     /// The place that has stopped answering.
     pub(super) silent: Option<PlaceId>,
-    /// The figures are those of the processes with this value alone.
+    /// The figures are those of the processes or requests with this value alone.
     pub(super) canary: Option<ValueId>,
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::meaning::Request;
 use spandrel_model::otlp::visit_attributes;
+use spandrel_model::template::{Template, shortened};
 
 use super::changes::LEAST_FACTOR;
 use super::measure::Measured;
@@ -15,7 +16,6 @@ use super::places::PlaceId;
 use super::record::Record;
 use super::statistics::{CERTAIN, LEAST_TRACES, effective_size};
 use super::{AFTER, BEFORE};
-use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::limits::{MAX_REQUEST_TRAITS, MAX_SURVEYED_TEXT_BYTES};
 
 /// A key names the sender if it ends in one of these words, or in one of them and an ending.
@@ -105,7 +105,7 @@ impl Measured<'_> {
 }
 
 /// Takes `customer.id`, `app.org`, `tenant_id` and `enduserId`, but not `user.cache_hit`.
-fn names_sender(key: &str) -> bool {
+pub(super) fn names_sender(key: &str) -> bool {
     let without = |text, end: &str| {
         let (rest, own) = <[u8]>::split_at_checked(text, text.len().checked_sub(end.len())?)?;
         own.eq_ignore_ascii_case(end.as_bytes()).then_some(rest)

@@ -46,6 +46,7 @@ use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Field, Spansets, Statement};
 use spandrel_model::search::Receipt;
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
+use spandrel_model::template::Template;
 use spandrel_model::traceql;
 
 use self::choice::Chooser;
@@ -54,7 +55,6 @@ use self::record::Record;
 use super::budget::Budget;
 use super::slots::{AnalysisSlots, offloaded};
 use super::survey::differences::healthy::{is_about_failure, without};
-use super::survey::differences::template::Template;
 use crate::dto::Explanation;
 use crate::input::scope::{ScopeInput, traces_within};
 use crate::input::time::Instant;

@@ -1,7 +1,7 @@
 //! Finds the minutes in which trouble began and ended, from the counts of all spans. A change of two minutes hardly moves
 //! the means of fifteen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use spandrel_model::ports::Query;
@@ -88,15 +88,20 @@ fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Onset<Range<u
     );
     let first = traffic.iter().position(|calls| *calls > 0)?;
     let last = traffic.iter().rposition(|calls| *calls > 0)?;
-    let mut scores = BTreeMap::<_, f64>::new();
+    let (mut scores, mut peaks) = (BTreeMap::<_, f64>::new(), BTreeSet::new());
     for curve in operations.iter().flat_map(|steps| curves(steps, &traffic)) {
+        let mut peak = (0.0, None);
         for start in first + USUAL_STEPS..=last {
             for end in start.max(asked) + 1..=last + 1 {
                 if let Some(errors) = curve.errors(start..end) {
                     *scores.entry((start, end)).or_default() += errors * errors;
+                    if errors > peak.0 {
+                        peak = (errors, Some((start, end)));
+                    }
                 }
             }
         }
+        peaks.extend(peak.1);
     }
     let mut runs = Vec::from_iter(scores);
     runs.sort_by(|one, other| other.1.total_cmp(&one.1));
@@ -105,7 +110,9 @@ fn trouble(operations: &[Vec<StepValues>], asked: usize) -> Option<Onset<Range<u
         .iter()
         .map(|((from, to), _)| *from..*to)
         .filter(|it| it.start > end || it.end < start);
-    let unusual = Vec::from_iter(std::iter::once(start..end).chain(apart.clone().next()));
+    // Other runs may be mere parts of a long change.
+    let other = apart.clone().find(|it| peaks.contains(&(it.start, it.end)));
+    let unusual = Vec::from_iter(std::iter::once(start..end).chain(other));
     // The trouble may have begun late in the step before, and a few last steps may look healthy by chance.
     let (usual, goes_on) = (first..start - 1, |end| end + USUAL_STEPS > last);
     let candidates = if goes_on(end) {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::meaning::{Endpoint, Meaning, Request, Role, authority};
+use spandrel_model::template::{Template, shortened};
 
 use crate::analysis::outline::Step;
 use crate::analysis::spans::{Name, Names, beginning};
 use crate::analysis::survey::differences::narrowing::{of_endpoint, of_operation};
-use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::limits::{MAX_EXPLAINED_KEYS, MAX_EXPLAINED_STATEMENTS, MAX_SURVEYED_TEXT_BYTES};
 
 pub(super) type PlaceId = usize;

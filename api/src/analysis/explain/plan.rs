@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::survey::{SampledTrace, fingerprint};
+use spandrel_model::template::Template;
 
 use super::choice::Sample;
 use crate::analysis::survey::differences::strata::{Candidate, allot, stratify};
-use crate::analysis::survey::differences::template::Template;
 use crate::limits::EXPLAINED_TRACES;
 
 /// Each stratum is read at least once, and the other reads go by weight.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::meaning::{Failure, Meaning};
+use spandrel_model::template::{Template, common};
 
 use super::changes::Change;
 use super::measure::Measured;
 use super::places::{PlaceId, Places};
 use super::record::{Measure, Observation, Record};
 use crate::analysis::spans::{Name, beginning};
-use crate::analysis::survey::differences::template::{Template, common};
 use crate::limits::MAX_SURVEYED_TEXT_BYTES;
 
 /// The failure of a place in one trace.

@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** A value that has no number at its first use never gets one, so a set lacks no value that has a number.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
@@ -83,6 +83,15 @@ impl Values {
 
     pub(super) fn value(&self, value: ValueId) -> &Value {
         &self.all[value as usize]
+    }
+
+    /// The values of spans by key and text. Of several services, the first counts.
+    pub(super) fn of_spans(&self) -> BTreeMap<(&str, &str), ValueId> {
+        let mut found = BTreeMap::new();
+        for (number, value) in (0..).zip(&self.all).filter(|(_, it)| !it.owner.is_resource) {
+            found.entry((&*value.key, &*value.text)).or_insert(number);
+        }
+        found
     }
 
     fn number(&mut self, owner: Owner, key: &str, text: &str) -> Option<ValueId> {

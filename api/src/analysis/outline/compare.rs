@@ -1,6 +1,9 @@
 //! Compares two traces as one merged tree of operations.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::ids::{SpanId, UnixNanos};
+use spandrel_model::template::Template;
 
 use super::clocks::Aligned;
 use super::labels::folded_name;
@@ -45,7 +48,7 @@ struct Totals {
 #[must_use]
 pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
     let mut merged = Both::default();
-    let (a, b) = (merged.add(a, 0), merged.add(b, 1));
+    let (a, b) = (merged.add(a, b, 0), merged.add(b, a, 1));
     let (services, names) = (&merged.services, &merged.names);
     let label = |operation: &Operation| {
         format!(
@@ -80,7 +83,7 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
 
 impl Both {
     /// Adds the spans of one trace, `side` 0 or 1.
-    fn add(&mut self, spans: &Spans, side: usize) -> ComparedTrace {
+    fn add(&mut self, spans: &Spans, other: &Spans, side: usize) -> ComparedTrace {
         let tree = Tree::new(&spans.table);
         let aligned = Aligned::new(&tree, &spans.table.spans);
         let own_nanos = own_nanos(&tree, &aligned);
@@ -92,10 +95,9 @@ impl Both {
                 .map(|text| self.services.number(text)),
         );
         let names = Vec::from_iter(
-            spans
-                .names
-                .texts()
-                .map(|text| self.names.number(&folded_name(text))),
+            matching_names(spans, other)
+                .iter()
+                .map(|text| self.names.number(text)),
         );
         let mut trace = ComparedTrace {
             start_time: Instant(UnixNanos(tree.start)),
@@ -201,6 +203,20 @@ impl Both {
             _ => text,
         })
     }
+}
+
+/// The names of a trace's spans. One that the other trace has only with other ids loses its ids.
+fn matching_names(spans: &Spans, other: &Spans) -> Vec<String> {
+    let [own, other] =
+        [spans, other].map(|it| BTreeSet::from_iter(it.names.texts().map(folded_name)));
+    let unmatched = BTreeSet::from_iter(other.difference(&own).map(|name| Template::of(name)));
+    let matching = |name: String| match Template::of(&name) {
+        template if !other.contains(&name) && unmatched.contains(&template) => {
+            template.as_str().to_owned()
+        }
+        _ => name,
+    };
+    spans.names.texts().map(folded_name).map(matching).collect()
 }
 
 impl From<Totals> for OperationTotals {

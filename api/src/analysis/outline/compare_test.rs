@@ -88,3 +88,20 @@ fn traces_without_spans_are_compared() {
     let compared = compare(&spans(&[]), &spans(&[("a", span(2, 1, "orphan", 0, 10))]));
     assert_eq!((compared.rows.len(), &*compared.b.root_name), (1, ""));
 }
+
+/// No row of two requests was matched if their names had ids.
+#[test]
+fn names_that_differ_in_ids_are_one_row() {
+    let trace = |name| {
+        spans(&[
+            ("shop", span(1, 0, name, 0, 30)),
+            ("shop", span(2, 1, "step 1", 0, 10)),
+            ("shop", span(3, 1, "step 2", 10, 20)),
+        ])
+    };
+    let rows = compare(&trace("GET /orders/17"), &trace("GET /orders/4711")).rows;
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|row| &row.name)),
+        ["GET /orders/…", "step 1", "step 2"]
+    );
+}

@@ -2,6 +2,7 @@
 //! its parent: its own, or the one from below that explains it best.
 
 use spandrel_model::ids::SpanId;
+use spandrel_model::limits::MAX_SURVEYED_VALUE_BYTES;
 use spandrel_model::meaning::{Failure, Role};
 
 use super::clocks::{Aligned, ends_by};
@@ -10,7 +11,7 @@ use super::spans::{Facts, Spans};
 use super::tree::Tree;
 use crate::analysis::spans::beginning;
 use crate::dto::FailedSpan;
-use crate::limits::{CALL_TOLERANCE_NANOS, MAX_SURVEYED_VALUE_BYTES};
+use crate::limits::CALL_TOLERANCE_NANOS;
 
 /// An error on its way up the tree.
 #[derive(Clone, Copy)]

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::otlp::{RawValue, visit_attributes, visit_resource_attributes, visit_spans};
+use spandrel_model::template::shortened;
 
-use super::differences::template::shortened;
 use super::failure::first_failure;
 use super::outliers;
 use super::trace_reader::TraceReader;
@@ -24,8 +24,8 @@ pub(crate) async fn add_columns(
     budget: Budget,
 ) {
     let has_failed = |trace: &FoundTrace| with_failures && trace.status == "error";
-    let is_graphql =
-        |trace: &FoundTrace| with_failures && outliers::is_graphql(&trace.root_operation);
+    let may_have_graphql = outliers::may_have_graphql(reader.query, reader.tenant);
+    let is_graphql = |trace: &FoundTrace| with_failures && may_have_graphql(&trace.root_operation);
     traces
         .iter_mut()
         .for_each(|trace| trace.failed_in = with_failures.then_some(None));

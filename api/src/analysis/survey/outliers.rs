@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TraceId;
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};
 use spandrel_model::search::{FoundTrace, SearchAnswer, SearchOrder, SearchRequest};
 use spandrel_model::survey::SampledTrace;
+use spandrel_model::template::Template;
 use spandrel_model::traceql::parse;
 
-use super::differences::template::Template;
 use super::sample::{Sample, Sampled};
 use super::surveyor::Surveyor;
 use crate::analysis::budget::{Budget, in_time};
@@ -35,8 +35,18 @@ pub(super) struct Outliers {
     names: BTreeMap<TraceId, String>,
 }
 
-pub(super) fn is_graphql(root_name: &str) -> bool {
-    root_name.to_ascii_lowercase().contains("graphql")
+/// Tells the names of roots below which it is worth looking for GraphQL. Not every server has that word in its route, or
+/// any route.
+pub(super) fn may_have_graphql(
+    query: &dyn Query,
+    tenant: &TenantId,
+) -> impl Fn(&str) -> bool + use<> {
+    let is_used = query.knows_key(tenant, GRAPHQL_OPERATION);
+    move |name| {
+        is_used
+            || name.trim_end_matches([' ', '/']).ends_with("POST")
+            || name.to_ascii_lowercase().contains("graphql")
+    }
 }
 
 impl Outliers {
@@ -47,6 +57,7 @@ impl Outliers {
         budget: Budget,
     ) -> Result<Self, PortError> {
         let mut it = Self::default();
+        let is_graphql = may_have_graphql(surveyor.query, &surveyor.request.tenant);
         let all = std::mem::take(&mut sample.traces).into_iter();
         let (mut requests, others): (Vec<_>, _) = all.partition(|one| is_graphql(&one.root[1]));
         sample.traces = others;
@@ -109,11 +120,7 @@ impl Outliers {
         answer: &mut SearchAnswer,
         budget: Budget,
     ) -> Result<(), PortError> {
-        if answer
-            .traces
-            .iter()
-            .any(|one| is_graphql(&one.root_operation))
-        {
+        if !answer.traces.is_empty() && self.thresholds.keys().any(|(.., name)| name.is_some()) {
             self.names.clear();
             // A narrower search from the same cursor gets at least as far.
             answer.receipt.add(
@@ -163,7 +170,9 @@ impl Outliers {
         };
         request.filter.query = named.in_traces_with([request.filter.query]);
         (request.spans_per_set, request.timeout_ms) = (1, budget.left_ms());
+        let tenant = request.tenant.clone();
         let answer = in_time(request.timeout_ms, query.search(request)).await?;
+        let is_graphql = may_have_graphql(query, &tenant);
         let requests = answer
             .traces
             .iter()
@@ -174,7 +183,16 @@ impl Outliers {
     }
 
     /// The sample of a part of the range. Only its newest requests have known names, so they stand for the older ones.
-    fn replaced(&self, mut part: Vec<Sampled>, named: &SearchAnswer) -> Vec<Sampled> {
+    fn replaced(&self, all: Vec<Sampled>, named: &SearchAnswer) -> Vec<Sampled> {
+        let has_name = |id| self.names.contains_key(&id);
+        let known = named
+            .traces
+            .iter()
+            .filter(|one| one.probability > 0.0 && has_name(one.trace_id));
+        let known = Vec::from_iter(known.map(sampled));
+        let (mut part, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| {
+            has_name(one.found.trace_id) || known.iter().any(|it| it.root == one.root)
+        });
         let total = |part: &[Sampled]| part.iter().map(|one| one.found.sent).sum::<f64>();
         let (before, since) = (
             total(&part),
@@ -183,20 +201,17 @@ impl Outliers {
                 .and(named.traces.last())
                 .map(|oldest| oldest.start),
         );
-        let has_name = |id| self.names.contains_key(&id);
         part.retain(|one| Some(one.found.start) > since && !has_name(one.found.trace_id));
-        part.extend(
-            named
-                .traces
-                .iter()
-                .filter(|one| one.probability > 0.0 && has_name(one.trace_id))
-                .map(sampled),
-        );
-        let factor = since.map_or(1.0, |_| before / total(&part));
+        part.extend(known);
+        let factor = if since.is_some() && before > 0.0 {
+            before / total(&part)
+        } else {
+            1.0
+        };
         for Sampled { found, .. } in &mut part {
             (found.sent, found.stored) = (found.sent * factor, found.stored * factor);
         }
-        part
+        [part, others].concat()
     }
 }
 
@@ -244,7 +259,11 @@ fn sampled(trace: &FoundTrace) -> Sampled {
             stored: 1.0,
             sent: probability.recip(),
         },
-        root: [&trace.root_service, &trace.root_operation].map(|name| Arc::from(name.as_str())),
+        root: [
+            &trace.root_service,
+            Template::of(&trace.root_operation).as_str(),
+        ]
+        .map(Arc::from),
         is_selected: false,
     }
 }

@@ -102,11 +102,18 @@ test("an old request to GraphQL is slow for its own operation", () =>
   stage.withPage(async (page) => {
     const spans = requests(1300, (at) => ({
       service: "graph",
-      name: "POST /graphql",
+      name: "POST",
       durationMs: at >= 100 ? 500 : at === 50 ? 90 : 10,
       attributes: { "graphql.operation.name": at < 100 ? "Old" : "New" },
     }));
     await stage.send(spans);
     await page.goto("/?service=graph");
     assert.deepEqual(await listed(page, 1), [spans[50].traceId]);
+    // Only the attributes of servers and roots could be grouped.
+    const inner = { parentSpanId: "00000000000000ff", attributes: { field: "inbox" } };
+    await stage.send([
+      { ...inner, traceId: spans[0].traceId, kind: KIND.internal, startMs: START_MS },
+    ]);
+    await page.goto("/?groupBy=field");
+    await page.getByRole("row", { name: /^inbox 1 / }).waitFor();
   }));

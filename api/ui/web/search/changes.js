@@ -65,7 +65,8 @@ async function described(answer) {
   };
   const details = element("a", { href: address("/explain", times) }, "Details");
 
-  const title = answer.isOnset ? `This began at about ${minute(period.from)}. ` : "";
+  const subject = causes.length > 1 ? "The clearest change" : "This";
+  const title = answer.isOnset ? `${subject} began at about ${minute(period.from)}. ` : "";
   const doubts = verdict === "too_few_traces" ? answer.hints.map(sentence) : [];
   return [
     element(

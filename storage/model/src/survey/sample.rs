@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{SurveyedTrace, fingerprint};
 use crate::ids::{TraceId, UnixNanos};
 use crate::limits::{MAX_SURVEY_ROOTS, MAX_UNSELECTED_ROOTS, SURVEY_SAMPLE_TRACES};
+use crate::template::Template;
 
 /// A trace of a sample.
 #[derive(Debug, Clone, PartialEq)]
@@ -101,7 +102,7 @@ impl Stratum {
 /// The traces of a root operation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RootSample {
-    /// The service and the name of the root span. Both are empty for the operations beyond the bound.
+    /// The service of the root span, and its name without ids. Both are empty for the operations beyond the bound.
     pub root: [Arc<str>; 2],
     /// The other traces, then the selected ones.
     pub strata: [Stratum; 2],
@@ -175,9 +176,18 @@ impl TraceSample {
         } else {
             MAX_UNSELECTED_ROOTS
         };
-        let has_room = self.roots.len() < most || self.roots.contains_key(&hash(root));
-        let root = if has_room { root } else { [""; 2] };
-        self.roots.entry(hash(root)).or_insert_with(|| RootSample {
+        let template;
+        let (mut root, mut key) = (root, hash(root));
+        if !self.roots.contains_key(&key) {
+            // Names with ids would each take a place, and leave none for the traces that follow.
+            template = Template::of(root[1]);
+            root[1] = template.as_str();
+            if self.roots.len() >= most && !self.roots.contains_key(&hash(root)) {
+                root = [""; 2];
+            }
+            key = hash(root);
+        }
+        self.roots.entry(key).or_insert_with(|| RootSample {
             root: root.map(Arc::from),
             strata: Default::default(),
         })

@@ -135,7 +135,7 @@ fn parts_merge_into_the_whole_and_its_sample_has_the_rare_traces() {
 fn unique_names_are_counted_within_the_bounds() {
     let unique = |number: u64| SurveyedTrace {
         policy: number.to_string(),
-        root: ["shop".to_owned(), number.to_string()],
+        root: [number.to_string(), "GET".to_owned()],
         error_count: (number == 4_999).into(),
         ..trace(number)
     };
@@ -147,7 +147,7 @@ fn unique_names_are_counted_within_the_bounds() {
     );
     let roots = counted.sample.into_roots();
     assert_eq!(roots.len(), MAX_UNSELECTED_ROOTS + 2);
-    assert!(roots.iter().any(|one| &*one.root[1] == "4999"));
+    assert!(roots.iter().any(|one| &*one.root[0] == "4999"));
     assert_eq!(
         roots
             .iter()

@@ -144,3 +144,37 @@ fn one_pod_of_many_is_compared_with_its_own_past() {
     let cause = &answer.causes[0];
     assert!((150.0..170.0).contains(&cause.after), "{cause:?}");
 }
+
+/// Of several faulty pods, none or only the worst was named.
+#[test]
+fn several_pods_carry_a_change_together() {
+    for slow_ms in [[500, 400, 300], [3_000, 200, 100]] {
+        let answer = explained(|number, is_later| {
+            let pod = usize::try_from(number % 10).unwrap();
+            let ms = slow_ms.get(pod).filter(|_| is_later).unwrap_or(&30);
+            shop([call(1, prices(*ms).on("k8s.pod.name", format!("p{pod}")))])
+        });
+        let summary = &answer.causes[0].summary;
+        assert!(summary.contains(", on pod p0 or p1 or p2 ("), "{summary}");
+    }
+}
+
+/// A fast operation that became eight times as slow was lost among the slower ones.
+#[test]
+fn one_kind_of_request_is_compared_with_its_own_past() {
+    for key in ["graphql.operation.name", "customer.id"] {
+        for (ms, expected) in [(160, &["web slower k0"][..]), (20, &[])] {
+            let answer = explained(|number, is_later| {
+                let kind = number % 8;
+                let query = inner("query", pick(is_later && kind == 0, ms, 20 + 40 * kind), []);
+                serve(
+                    "web",
+                    "POST /graphql",
+                    2,
+                    [query.tag(key, format!("k{kind}"))],
+                )
+            });
+            check(&answer, expected);
+        }
+    }
+}

@@ -6,6 +6,7 @@ use spandrel_model::ids::SpanId;
 use spandrel_model::meaning::{Request, Role};
 use spandrel_model::otlp::visit_attributes;
 use spandrel_model::query::Spansets;
+use spandrel_model::template::{Template, shortened};
 use spandrel_model::traceql::quoted;
 
 use super::super::causes::short;
@@ -16,7 +17,6 @@ use super::super::values::Values;
 use super::super::{AFTER, ExplainRequest};
 use super::add;
 use crate::analysis::survey::differences::narrowing::Narrowing;
-use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::dto::{CallGroup, CallTotals, ExampleSpan};
 use crate::input::scope::ScopeInput;
 use crate::limits::{MAX_CALL_GROUPS, MAX_EXPLAINED_KEYS};

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use spandrel_model::template::Template;
+
 use super::super::ExplainRequest;
 use super::super::causes::short;
 use super::super::changes::Change;
@@ -11,7 +13,6 @@ use super::super::record::{Measure, Record};
 use super::add;
 use crate::analysis::outline::Merged;
 use crate::analysis::spans::Name;
-use crate::analysis::survey::differences::template::Template;
 use crate::dto::{CallFigures, CallRow};
 use crate::limits::MAX_CALL_ROWS;
 

@@ -5,11 +5,12 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
+use spandrel_model::limits::MAX_SURVEYED_VALUE_BYTES;
 use spandrel_model::otlp::{
     RawContext, RawValue, service_of, visit_attributes, visit_resource_attributes, visit_spans,
 };
 
-use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES, MAX_SURVEYED_VALUE_BYTES};
+use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES};
 
 /// The signs between the parts of an address.
 pub(super) const ADDRESS_SEPARATORS: [char; 4] = ['/', '?', '&', '#'];

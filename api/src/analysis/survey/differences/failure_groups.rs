@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use spandrel_model::meaning::{self, FieldText};
+use spandrel_model::template::{Template, common, shortened};
 use spandrel_model::traceql::quoted;
 
 use super::super::failure::spans_of;
@@ -12,7 +13,6 @@ use super::super::sample::rounded;
 use super::Reading;
 use super::narrowing::{Narrowing, of_endpoint, of_operation};
 use super::plan::Plan;
-use super::template::{Template, common, shortened};
 use crate::analysis::outline::described;
 use crate::dto::{ExampleSpan, FailureGroup};
 use crate::input::time::Instant;

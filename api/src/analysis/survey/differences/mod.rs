@@ -11,7 +11,6 @@ mod ranking;
 mod repeats;
 mod roots;
 pub(crate) mod strata;
-pub(crate) mod template;
 mod trace_set;
 mod value_traces;
 

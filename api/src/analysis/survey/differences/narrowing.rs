@@ -2,9 +2,8 @@
 
 use spandrel_model::meaning::Endpoint;
 use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::template::{Template, escaped};
 use spandrel_model::traceql::{parse, quoted};
-
-use super::template::Template;
 
 /// The query whose traces are explained.
 pub(crate) struct Narrowing(pub(crate) Spansets);
@@ -51,18 +50,6 @@ pub(crate) fn of_endpoint(
     // The host may be a part of a URL.
     let pattern = format!(r"(.*[/@\[])?{}\]?{suffix}([/?#].*)?", escaped(&host.text));
     (!host.text.is_empty()).then(|| format!("{} =~ {}{further}", host.field, quoted(&pattern)))
-}
-
-/// A regular expression for exactly this text.
-pub(crate) fn escaped(text: &str) -> String {
-    let mut pattern = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(letter) {
-            pattern.push('\\');
-        }
-        pattern.push(letter);
-    }
-    pattern
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use spandrel_model::template::escaped;
 use spandrel_model::traceql::quoted;
 
 use super::super::sample::rounded;
 use super::attributes::{ADDRESS_SEPARATORS, is_symptom};
 use super::excerpt::excerpt;
-use super::narrowing::{Narrowing, escaped};
+use super::narrowing::Narrowing;
 use super::trace_set::TraceSet;
 use super::value_traces::{Text, TracesByValue};
 use crate::dto::DifferingAttribute;

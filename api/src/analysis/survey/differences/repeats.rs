@@ -8,11 +8,11 @@ use bytes::Bytes;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::SpanId;
 use spandrel_model::meaning::{Endpoint, Request, authority};
+use spandrel_model::template::{Template, common, shortened};
 
 use super::Reading;
 use super::narrowing::{Narrowing, of_endpoint, of_operation};
 use super::plan::Plan;
-use super::template::{Template, common, shortened};
 use crate::analysis::spans::{Columns, Decoded, Span, Table, decode};
 use crate::dto::{ExampleSpan, RepeatedCall};
 use crate::input::time::nanos_to_ms;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use spandrel_model::otlp::{RawSpan, visit_spans};
+use spandrel_model::template::Template;
 use spandrel_model::traceql::quoted;
 
 use super::super::sample::{Sampled, rounded};
 use super::narrowing::Narrowing;
 use super::plan::Side;
-use super::template::Template;
 use crate::dto::SelectedOperation;
 use crate::limits::MAX_DIFFERENCES;
 

@@ -1,9 +1,7 @@
 //! Takes the ids out of messages, statements and names, so that texts from one place in a program become equal.
 
-use spandrel_model::traceql::quoted;
-
-use super::narrowing::escaped;
 use crate::limits::MAX_SURVEYED_VALUE_BYTES;
+use crate::traceql::quoted;
 
 /// Stands for an id, or for the end of a long text.
 const GAP: char = '…';
@@ -13,11 +11,12 @@ const UUID_BYTES: usize = 36;
 
 /// A text with gaps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Template(String);
+pub struct Template(String);
 
 impl Template {
     /// Leaves out numbers, UUIDs, mail addresses and words that look generated.
-    pub(crate) fn of(text: &str) -> Self {
+    #[must_use]
+    pub fn of(text: &str) -> Self {
         let start = beginning(text);
         let (mut template, mut rest, mut previous) = (Self::default(), start, "");
         while let Some(at) = rest.find(|letter: char| letter.is_ascii_alphanumeric()) {
@@ -44,7 +43,8 @@ impl Template {
     }
 
     /// Also leaves out the texts in single quotes, which are values in SQL. In a message they are often names.
-    pub(crate) fn of_statement(text: &str) -> Self {
+    #[must_use]
+    pub fn of_statement(text: &str) -> Self {
         let outside: Vec<&str> = text.split('\'').step_by(2).collect();
         let mut joined = outside.join(&format!("'{GAP}'"));
         if text.matches('\'').count() % 2 == 1 {
@@ -53,12 +53,15 @@ impl Template {
         Self::of(&without_lists(&joined))
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    /// Its text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The TraceQL condition that a field has a text of this form.
-    pub(crate) fn condition(&self, field: &str) -> String {
+    #[must_use]
+    pub fn condition(&self, field: &str) -> String {
         if self.0.contains(GAP) {
             format!(
                 "{field} =~ {}",
@@ -108,12 +111,26 @@ fn without_lists(statement: &str) -> String {
     folded
 }
 
+/// A regular expression for exactly this text.
+#[must_use]
+pub fn escaped(text: &str) -> String {
+    let mut pattern = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(letter) {
+            pattern.push('\\');
+        }
+        pattern.push(letter);
+    }
+    pattern
+}
+
 fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_SURVEYED_VALUE_BYTES)]
 }
 
 /// A text of bounded length, which says if it was cut.
-pub(crate) fn shortened(text: &str) -> String {
+#[must_use]
+pub fn shortened(text: &str) -> String {
     match beginning(text) {
         start if start.len() < text.len() => format!("{start}{GAP}"),
         whole => whole.to_owned(),
@@ -121,10 +138,8 @@ pub(crate) fn shortened(text: &str) -> String {
 }
 
 /// The text if all are equal, because then its numbers are no ids. Otherwise their template.
-pub(crate) fn common<'a>(
-    mut texts: impl Iterator<Item = &'a String>,
-    template: &Template,
-) -> String {
+#[must_use]
+pub fn common<'a>(mut texts: impl Iterator<Item = &'a String>, template: &Template) -> String {
     let first = texts
         .next()
         .filter(|first| texts.all(|text| text == *first));
