@@ -283,6 +283,7 @@ test("groups have a p95, link whole lists, and say what they may lack", () =>
         request("club", 60, { durationMs: at ? 100 : 900, attributes: { roles: ["a", "b"] } }),
       ),
       request("club", 60, { name: "wanted", attributes: { roles: ["a", "c"] } }),
+      request("club", 60, { attributes: { roles: ["a", "c", "d"] } }),
       request("club", 60, { traceState: "ot=th:8", attributes: { plan: "free" } }),
       ...times(40, (at) => request("crowd", 62, { attributes: { user: Math.max(at, 4) } })),
     ],
@@ -352,3 +353,15 @@ test("a heat map marks only the versions of services in its traces", () =>
       assert.deepEqual(await page.locator("#plot .release").allTextContents(), ["new: tax 2"]);
     },
   ));
+
+test("operations that differ by an id in their path are one row", () => {
+  const names = ["GET /o/0a1b2c3d-abcd-4abc-8abc-0123456789ab", "GET /o/7"];
+  return withSpans(
+    [...names, "GET /o/feed"].map((name) => request("orders", 110, { name, error: "no" })),
+    async (page) => {
+      await page.goto(`/services/orders?${during(110, 111)}`);
+      const row = page.getByRole("row", { name: "GET /o/{}" });
+      assert.deepEqual(await foundBy(row.getByRole("link", { name: /^failed/ })), names);
+    },
+  );
+});

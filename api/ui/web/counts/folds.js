@@ -1,9 +1,9 @@
-// Folds operations whose names differ by a number between dots, such as `resolve inbox.17.subject`.
+// Folds operations whose names differ by a number between dots, such as `resolve inbox.17.subject`, or by an id in a path.
 
 /** @typedef {import("./types.js").Series} Series */
 
 /** Addresses and versions stay, as in outlines, because no word follows their numbers. */
-const NUMBER = /(?<=\.)\d+(?=(?:\.\d+)*\.[^\d.])/g;
+const NUMBER = /(?<=\.)\d+(?=(?:\.\d+)*\.[^\d.])|(?<=\/)(?:\d+|[\da-f-]{16,})(?=\/|$)/g;
 /** This factor leads from the end of a bucket to its geometric middle. */
 const BUCKET_MIDDLE = 2 ** (-1 / 8);
 

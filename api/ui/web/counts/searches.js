@@ -141,7 +141,9 @@ export function groupSearch(group, areEntries) {
   if ([service, operation, version].includes(OTHER)) return null;
   const conditions = [ofService(service, group)];
   if (aroundNumbers)
-    conditions.push(`name ${matches(aroundNumbers.map((part) => pattern(part)).join("[0-9]+"))}`);
+    conditions.push(
+      `name ${matches(aroundNumbers.map((part) => pattern(part)).join("([0-9]+|[0-9a-f-]{16,})"))}`,
+    );
   else if (operation !== undefined) conditions.push(`name ${is(operation)}`);
   if (!areEntries) return (condition) => filter(...conditions, condition);
   // A span of any kind is a request if its parent is of another service.

@@ -81,12 +81,22 @@ export async function countGroups({ q, key, range, signal }) {
 }
 
 /**
- * The condition for the value of a label. TraceQL cannot compare whole lists, so it asks for each element.
+ * The condition for the value of a label. TraceQL cannot compare whole lists, so it asks for each element, and excludes
+ * the further ones of longer lists.
  * @param {string} field
  * @param {unknown} value
+ * @param {unknown[][]} [lists] the other labels
  * @returns {string | null} `null` for an empty list, and for maps and bytes, whose label is `nil`
  */
-export function having(field, value) {
-  const elements = [value].flat().filter((one) => one !== "nil" && typeof one !== "object");
-  return elements.map((one) => `${field} = ${JSON.stringify(one)}`).join(" && ") || null;
+export function having(field, value, lists = []) {
+  const isPlain = (/** @type {unknown} */ one) => one !== "nil" && typeof one !== "object";
+  const equals = (/** @type {unknown} */ one) => `${field} = ${JSON.stringify(one)}`;
+  const own = [value].flat().filter(isPlain);
+  if (own.length === 0) return null;
+  const longer = lists.filter((list) => own.every((one) => list.includes(one)));
+  const further = new Set(longer.flat().filter((one) => isPlain(one) && !own.includes(one)));
+  return [
+    ...own.map(equals),
+    ...[...further].slice(0, BUSIEST).map((one) => `!(${equals(one)})`),
+  ].join(" && ");
 }

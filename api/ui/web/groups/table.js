@@ -6,7 +6,7 @@ import { sortedTable } from "../counts/table.js";
 import { address } from "../lib/address.js";
 import { message } from "../lib/api.js";
 import { element, fill, foreign, oneLine, prose } from "../lib/dom.js";
-import { count, sentence, valueText } from "../lib/format.js";
+import { count, counted, sentence, valueText } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
 import { loadStyles } from "../lib/styles.js";
 import { amount } from "../search/series/scale.js";
@@ -55,9 +55,13 @@ export async function drawGroups(place, question, regroup) {
     const href = address("/", {
       q: `${spans}${narrowing} | avg_over_time(duration) by (${field})`,
     });
-    head.append(element("a", { href }, "Chart of the means"));
+    head.append(
+      element("a", { href }, "Chart of the means"),
+      element("span", { class: "soft" }, counted(groups.length, "value")),
+    );
+    const lists = groups.map(({ value }) => value).filter(Array.isArray);
     const search = (/** @type {unknown} */ value) => {
-      const condition = having(field, value);
+      const condition = having(field, value, lists);
       const q = `${spans} | { ${condition} }`;
       return condition ? address("/", { q, baseline: question.q, selected: "all" }) : undefined;
     };
