@@ -38,8 +38,9 @@ pub(super) fn answer(
     let root = shown_root(record, &roots, changes.first());
     let (tree, lacks_rows) = record.tree.rows(record, root, &changes);
     let may_fail = request.operation.is_some() || fails_more(record, root, &changes);
+    let may_be_slower = takes_longer(record, root, &changes);
     let top = tree.first().filter(|_| !notes.is_biased);
-    let effect = top.and_then(|row| effect(row, may_fail));
+    let effect = top.and_then(|row| effect(row, [may_fail, may_be_slower]));
     let has_vanished = record.totals[AFTER] == 0.0 && record.totals[BEFORE] >= ENOUGH_TRACES;
     notes.has_stopped |= has_vanished && notes.receipt.is_complete() && !notes.is_biased;
     let (verdict, summary) = verdict(request, record, &changes, effect, &notes);
@@ -276,8 +277,15 @@ fn fails_more(record: &Record, root: Option<usize>, causes: &[Change]) -> bool {
     scales.any(|scale| scale == Scale::Failures) || root.and_then(rise).is_some()
 }
 
-/// The sentence about the callers of an operation. Without `may_fail`, a greater share of failures is chance.
-fn effect(row: &CallRow, may_fail: bool) -> Option<String> {
+/// The same for its duration.
+fn takes_longer(record: &Record, root: Option<usize>, causes: &[Change]) -> bool {
+    let rise = |root| record.change((root, Measure::Request), Bar::NOTICEABLE);
+    let mut scales = causes.iter().map(|one| one.key.1.scale());
+    scales.any(|scale| matches!(scale, Scale::Time | Scale::Calls)) || root.and_then(rise).is_some()
+}
+
+/// The sentence about the callers of an operation. It names only what is more than chance.
+fn effect(row: &CallRow, [may_fail, may_be_slower]: [bool; 2]) -> Option<String> {
     let (before, after) = row.before.zip(row.after)?;
     let takes = format!(
         "takes {}, was {}",
@@ -292,7 +300,7 @@ fn effect(row: &CallRow, may_fail: bool) -> Option<String> {
     Some(
         match (
             may_fail && after.errors - before.errors >= LEAST_RISE,
-            after.total_ms >= NOTABLY_SLOWER * before.total_ms,
+            may_be_slower && after.total_ms >= NOTABLY_SLOWER * before.total_ms,
         ) {
             (true, true) => format!("{} {fails}. It {takes}.", row.operation),
             (true, false) => format!("{} {fails}.", row.operation),

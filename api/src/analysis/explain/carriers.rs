@@ -18,6 +18,8 @@ const MOST_REMAINING: f64 = 0.25;
 const MOST_CARRIERS: usize = 3;
 /// The most values of one key that carry a change together.
 const MOST_FELLOWS: usize = 8;
+/// Values with so many times the traces of other carriers are not named.
+const MUCH_WIDER: f64 = 1.5;
 
 impl Record {
     /// The narrowest comes first.
@@ -79,8 +81,8 @@ impl Record {
             .collect()
     }
 
-    /// Several pods, versions or customers that carry a change together, the worst first. If one value carries most of it,
-    /// they are those of its key.
+    /// Several pods, versions or customers that carry a change together, the worst first. They include `carrier`, or are
+    /// much narrower.
     pub(super) fn fellows(
         &self,
         change: &Change,
@@ -102,13 +104,29 @@ impl Record {
                 .push(*number);
             }
         }
-        let mut wanted = keys
-            .into_values()
-            .filter(|all| carrier.is_none_or(|it| all.contains(&it)));
-        wanted.find_map(|all| {
-            self.changed_among(&all, change, sides)
-                .filter(|some| carrier.is_none_or(|it| some.contains(&it)))
-        })
+        let groups = keys
+            .values()
+            .filter_map(|all| self.changed_among(all, change, sides));
+        let mut groups = Vec::from_iter(groups);
+        if let Some(carrier) = carrier {
+            let own = groups
+                .iter()
+                .find(|group| group.contains(&carrier))
+                .cloned();
+            groups.insert(0, own.unwrap_or(vec![carrier]));
+        }
+        let width = |group: &Vec<ValueId>| {
+            let inside = sides[1]
+                .iter()
+                .filter(|one| group.iter().any(|it| self.has(one, *it)));
+            inside.map(|one| self.traces[one.trace].weight).sum::<f64>()
+        };
+        // The versions that a few faulty pods happen to run carry their change too.
+        let least = groups.iter().map(width).reduce(f64::min)?;
+        groups
+            .into_iter()
+            .find(|group| width(group) <= MUCH_WIDER * least)
+            .filter(|group| group.len() > 1)
     }
 
     /// The values whose spans have changed, if they are a few and the other spans have not.
@@ -172,14 +190,22 @@ impl Record {
             change.means,
             [inside, outside].map(|side| Points::of(self, &side)),
         );
-        if outside.len() >= LEAST_TRACES {
-            return (outside.mean() - was) / (now - was) <= MOST_REMAINING
-                && inside.errors_from(&outside, change.key.1.scale()) >= CERTAIN;
-        }
-        // All spans have it now. The baseline may have the beginning of a release.
         let (early, usual): (Vec<Observation>, _) =
             before.iter().partition(|one| self.has(one, value));
         let [early, usual] = [early, usual].map(|side| Points::of(self, &side));
+        if outside.len() >= LEAST_TRACES {
+            // Without a customer who is always slow, the others are faster than the mean of all even if they have changed.
+            let others_were = if usual.len() >= LEAST_TRACES {
+                usual.mean()
+            } else {
+                was
+            };
+            return [was, others_were]
+                .iter()
+                .all(|mean| (outside.mean() - mean) / (now - was) <= MOST_REMAINING)
+                && inside.errors_from(&outside, change.key.1.scale()) >= CERTAIN;
+        }
+        // All spans have it now. The baseline may have the beginning of a release.
         early.len() == 0
             || usual.weight() > early.weight()
                 && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING

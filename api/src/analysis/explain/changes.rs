@@ -52,15 +52,20 @@ impl Bar {
         canary_traces: LEAST_TRACES,
         ..Self::CAUSE
     };
-    /// Each kind of request multiplies the tests, and with them the differences by chance.
+    /// The size of a change for one kind of request. Its certainty has a test of its own.
     pub(super) const KIND: Self = Self {
-        errors: CERTAIN + 1.0,
+        errors: Self::FAINT.errors,
         factor: 2.0,
         ..Self::CAUSE
     };
     pub(super) const SLIGHT: Self = Self {
         factor: 1.1,
         ..Self::CAUSE
+    };
+    /// Such a change is probably no chance, although it is small.
+    pub(super) const NOTICEABLE: Self = Self {
+        errors: LIKELY,
+        ..Self::SLIGHT
     };
     /// Such a change is worth a search for the processes that carry it.
     pub(super) const FAINT: Self = Self {

@@ -31,6 +31,8 @@ pub(super) const TIME_PERCENT: u32 = 70;
 const AMPLE_TRACES: f64 = 250.0;
 /// The share of the counted spans that kept traces must stand for. Counts go by whole minutes, so it cannot be near 1.
 const LEAST_KEPT_SHARE: f64 = 0.6;
+/// A baseline with traces only in the last of so many parts is too short.
+const YOUNG_PARTS: u64 = 10;
 
 /// Weighted traces by the service and the name of their roots.
 pub(super) type Sample = BTreeMap<[Arc<str>; 2], Vec<SampledTrace>>;
@@ -70,9 +72,10 @@ impl Chooser<'_> {
         Ok((samples, notes))
     }
 
-    /// The start of the first trace, if the periods are the defaults and the baseline has none.
+    /// The start of the first trace, if the periods are the defaults and the traces begin near the end of the baseline or later.
     async fn first_of_young(&self) -> Result<Option<UnixNanos>, PortError> {
         let (request, Period { start, end }) = (&*self.request, self.request.settled(BEFORE));
+        let end = end.minus(end.since(start) / YOUNG_PARTS);
         let probe = Probe {
             include_dropped: true,
             ..Probe::new(
@@ -85,7 +88,7 @@ impl Chooser<'_> {
         if !request.are_defaults || probe.finds(self.traces.clone()).await != Some(false) {
             return Ok(None);
         }
-        let draw = |dropped| self.draw(&self.traces, request.settled(AFTER), dropped);
+        let draw = |dropped| self.draw(&self.traces, end..request.settled(AFTER).end, dropped);
         let mut drawn = draw(DroppedTraces::LeftOut).await?;
         if !self.is_fair(&drawn) || drawn.is_thin() {
             drawn = draw(DroppedTraces::Included).await?;

@@ -178,3 +178,47 @@ fn one_kind_of_request_is_compared_with_its_own_past() {
         }
     }
 }
+
+#[test]
+fn a_late_delay_is_blamed_on_a_customer_only_if_the_others_lack_it() {
+    for (delayed, expected) in [(0..1, "web slower c0"), (0..5, "web slower")] {
+        let answer = explained_with(300, None, |number, is_later| {
+            let customer = number % 5;
+            let delay = pick(
+                is_later && number >= 220 && delayed.contains(&customer),
+                300,
+                0,
+            );
+            let root = serve("web", "GET /", 20 + 150 * customer + delay, []);
+            (root.tag("customer.id", format!("c{customer}")), 1.0)
+        });
+        check(&answer, &[expected]);
+    }
+}
+
+/// The versions of the faulty pods were blamed, and one slow request made the summary claim a slowdown.
+#[test]
+fn failing_pods_are_named_and_nothing_else() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let pod = number % 20;
+        let server = prices(pick(is_later && number == 7, 5_000, 30)).failing(is_later && pod < 2);
+        (
+            shop([call(
+                1,
+                server
+                    .on("k8s.pod.name", pod)
+                    .on("service.version", pod % 4),
+            )]),
+            1.0,
+        )
+    });
+    assert_eq!(
+        answer.summary,
+        "POST /checkout fails in 10 % of the requests, was 0 %."
+    );
+    let carrier = &answer.causes[0].attributes[0];
+    assert_eq!(
+        (&*carrier.key, carrier.other_values.len()),
+        ("k8s.pod.name", 1)
+    );
+}

@@ -2,6 +2,8 @@
 //! carries a small change, and of one customer or operation of GraphQL. Their baseline gets their mix of regions, hosts,
 //! customers and roots.
 
+mod kinds;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +21,6 @@ const NEW_FACTOR: usize = 4;
 const MOST_VERSIONS: usize = 4;
 /// The most small changes whose carriers are tested.
 const MOST_FAINT: usize = 10;
-/// The most customers and operations of GraphQL that are tested.
-const MOST_KINDS: usize = 50;
 
 /// The spans of one process in one trace: the number of the trace, and the resource.
 pub(super) type Visit = (usize, SetId);
@@ -106,14 +106,11 @@ impl Record {
         Canary { value, factors }
     }
 
-    /// The large change of a key in a new version.
+    /// The large change of a key in a new version; of several, the one that has lost most time.
     pub(super) fn change_of_release(&self, key: Key, bar: Bar) -> Option<Change> {
-        self.greatest_change(self.releases.get(&self.places[key.0].service)?, key, bar)
-    }
-
-    fn greatest_change(&self, canaries: &[Canary], key: Key, bar: Bar) -> Option<Change> {
-        let all = (!canaries.is_empty()).then(|| self.compared(key))?;
-        let changes = canaries
+        let releases = self.releases.get(&self.places[key.0].service)?;
+        let all = (!releases.is_empty()).then(|| self.compared(key))?;
+        let changes = releases
             .iter()
             .filter_map(|one| self.change_of(one, key, &all, bar));
         changes.max_by(|one, other| one.lost_ms().total_cmp(&other.lost_ms()))
@@ -137,32 +134,6 @@ impl Record {
             .iter()
             .take(MOST_FAINT)
             .filter_map(of_carrier)
-            .collect()
-    }
-
-    /// The times and failures that have changed much for one customer or operation of GraphQL.
-    pub(super) fn changes_of_kinds(&self) -> Vec<Change> {
-        let (values, mut counts) = (self.values.of_spans(), BTreeMap::<_, usize>::new());
-        let traits = self.of_side(AFTER).flat_map(|one| &one.traits);
-        for value in traits.filter_map(|(key, text)| values.get(&(key, text))) {
-            *counts.entry(*value).or_default() += 1;
-        }
-        let mut kinds = Vec::from_iter(
-            counts
-                .into_iter()
-                .filter(|(_, count)| *count >= Bar::KIND.canary_traces),
-        );
-        kinds.sort_by_key(|(_, count)| Reverse(*count));
-        let kinds = Vec::from_iter(
-            kinds
-                .iter()
-                .take(MOST_KINDS)
-                .map(|(value, _)| self.canary(*value)),
-        );
-        let keys = self
-            .suspect_keys()
-            .filter(|key| matches!(key.1, Measure::Time | Measure::Failed));
-        keys.filter_map(|key| self.greatest_change(&kinds, key, Bar::KIND))
             .collect()
     }
 

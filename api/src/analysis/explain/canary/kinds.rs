@@ -1,0 +1,87 @@
+//! Compares the requests of each customer and operation of GraphQL with their own past. A fast kind of request that has become
+//! slow is lost in the mean of all.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::AFTER;
+use super::super::changes::{Bar, Change};
+use super::super::record::{Key, Measure, Observation, Record};
+use super::super::statistics::{CERTAIN, LIKELY, Points};
+use super::Canary;
+
+/// The most kinds that are tested.
+const MOST_KINDS: usize = 50;
+/// Each kind multiplies the tests, and with them the differences by chance.
+const LEAST_ERRORS: f64 = CERTAIN + 1.0;
+
+impl Record {
+    /// The times and failures that have changed much for some kinds.
+    pub(in super::super) fn changes_of_kinds(&self) -> Vec<Change> {
+        let (values, mut counts) = (self.values.of_spans(), BTreeMap::<_, usize>::new());
+        let traits = self.of_side(AFTER).flat_map(|one| &one.traits);
+        for value in traits.filter_map(|(key, text)| values.get(&(key, text))) {
+            *counts.entry(*value).or_default() += 1;
+        }
+        counts.retain(|_, count| *count >= Bar::KIND.canary_traces);
+        let mut kinds = Vec::from_iter(counts);
+        kinds.sort_by_key(|(_, count)| Reverse(*count));
+        let kinds = Vec::from_iter(
+            kinds
+                .iter()
+                .take(MOST_KINDS)
+                .map(|(value, _)| self.canary(*value)),
+        );
+        let keys = self
+            .suspect_keys()
+            .filter(|key| matches!(key.1, Measure::Time | Measure::Failed));
+        keys.flat_map(|key| self.changes_among(&kinds, key))
+            .collect()
+    }
+
+    fn changes_among(&self, kinds: &[Canary], key: Key) -> Vec<Change> {
+        let (all, mut changes, mut affected) = (self.compared(key), Vec::new(), BTreeSet::new());
+        // The narrowest comes first. The plan of a slow customer says nothing more.
+        for kind in kinds.iter().rev() {
+            if let Some(change) = self.change_of(kind, key, &all, Bar::KIND)
+                && self.latest_errors(key, without(kind.narrow(&all), &affected)) >= LEAST_ERRORS
+            {
+                changes.push(change);
+                affected.extend(kind.traces());
+            }
+        }
+        if changes.is_empty() {
+            return changes;
+        }
+        // A delay for everyone stands out in the fastest kinds, which are not to blame.
+        let rest = without(all, &affected);
+        let is_general =
+            rest[AFTER].len() < Bar::KIND.canary_traces || self.latest_errors(key, rest) >= LIKELY;
+        let general = is_general.then(|| self.change(key, Bar::FAINT)).flatten();
+        general.map_or(changes, |change| vec![change])
+    }
+
+    /// The most standard errors by which the period, or one of its last parts, is worse than the baseline. The counts show no
+    /// onset for one kind.
+    fn latest_errors(&self, key: Key, [before, mut after]: [Vec<Observation>; 2]) -> f64 {
+        after.sort_by_key(|one| Reverse(self.traces[one.trace].planned.found.start));
+        let usual = Points::of(self, &before);
+        let least = Bar::KIND.canary_traces;
+        let lengths = std::iter::successors(Some(after.len()), |length| {
+            (*length > least).then(|| least.max(length * 3 / 4))
+        });
+        let parts = lengths.map(|length| Points::of(self, &after[..length]));
+        let worse =
+            parts.filter(|last| last.len().min(usual.len()) >= least && last.mean() > usual.mean());
+        worse
+            .map(|last| last.errors_from(&usual, key.1.scale()))
+            .fold(0.0, f64::max)
+    }
+}
+
+fn without(mut sides: [Vec<Observation>; 2], traces: &BTreeSet<usize>) -> [Vec<Observation>; 2] {
+    for side in &mut sides {
+        side.retain(|one| !traces.contains(&one.trace));
+    }
+    sides
+}
