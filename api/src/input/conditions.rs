@@ -11,7 +11,7 @@ use crate::input::declared::{self, Declared, Kind};
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::check_text;
-use crate::input::scope::{ScopeInput, traces_within};
+use crate::input::scope::ScopeInput;
 use crate::input::search_text::{is_query, read_text};
 use crate::input::tag::{KINDS, STATUSES, read_tag};
 use crate::input::time::ms_to_nanos;
@@ -316,17 +316,12 @@ impl Conditions {
                 }
             }
         }
-        let mut scope = self.scope;
-        // A series counts spans, and beside a service the scope tells services of that name apart.
-        if scope != Predicate::default() && (metrics.is_some() || parts.services.len() == 1) {
-            parts.on_span.push(std::mem::take(&mut scope));
-        }
+        parts
+            .on_span
+            .extend(Some(self.scope).filter(|scope| *scope != Predicate::default()));
         parts.finish()?;
         let Some(mut metrics) = metrics else {
-            return Ok(Statement::Search(traces_within(
-                scope,
-                parts.narrow(search),
-            )));
+            return Ok(Statement::Search(parts.narrow(search)));
         };
         visit_spans(&mut metrics.metrics, &mut |spans| {
             *spans = parts.narrow_counted(std::mem::take(spans).and(search.clone()));

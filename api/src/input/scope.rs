@@ -53,18 +53,9 @@ impl ScopeInput {
         })
     }
 
-    /// The query for the spans of a service, in this scope only.
+    /// The query within this scope. A lone filter holds on the same span, which is many times faster to search for.
     pub(crate) fn narrow(&self, query: Spansets) -> Result<Spansets, PortError> {
         Ok(query.and(self.condition()?.into()))
-    }
-}
-
-/// The query for the traces with any span in a scope. The spans that it asks for may be those of their callers or callees.
-pub(crate) fn traces_within(scope: Predicate, query: Spansets) -> Spansets {
-    if query.is_everything() {
-        scope.into()
-    } else {
-        query.in_traces_with([scope.into()])
     }
 }
 

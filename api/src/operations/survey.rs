@@ -13,7 +13,6 @@ use crate::analysis::words::resolve_search;
 use crate::dto::{DifferencesResponse, DistributionResponse, OutcomesResponse};
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, SearchInput, in_range};
-use crate::input::scope::traces_within;
 use crate::input::time::now;
 use crate::limits::DEFAULT_COLUMNS;
 use crate::server::error::ApiError;
@@ -119,7 +118,7 @@ impl Operation for Differences {
         let mut unscoped = self.input.conditions.clone();
         let scope = std::mem::take(&mut unscoped.scope);
         let baseline = self.baseline.map(|text| match traceql::parse(&text) {
-            Ok(Statement::Search(query)) => Ok(traces_within(scope, query)),
+            Ok(Statement::Search(query)) => Ok(query.and(scope.clone().into())),
             _ => Err(ApiError::invalid(
                 "baseline",
                 "`baseline` must be TraceQL that finds traces, such as `{}`",
@@ -130,6 +129,7 @@ impl Operation for Differences {
             compared,
             baseline: baseline.transpose()?,
             shown: unscoped.into_search()?,
+            scope,
         };
         let request = self.input.into_request(tenant, now())?;
         let budget = Budget::new(request.timeout_ms);

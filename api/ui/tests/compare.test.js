@@ -96,7 +96,7 @@ test("a click selects a row, whose names then lead to their pages, also in anoth
     }
     await page.goto("/services/mail?namespace=front");
     await page.getByText("This service has no spans in namespace front.").waitFor();
-    await page.goto("/?service=mail&namespace=elsewhere");
+    await page.goto("/?service=mail&namespace=front");
     await page.getByRole("button", { name: "Search all environments" }).click();
     await page.locator(`#list a[href*="${traceId}"]`).first().waitFor();
   }));

@@ -51,7 +51,12 @@ pub(super) fn answer(
         read: record.of_side(side).count() as u64,
         with_dropped: notes.with_dropped[side],
     });
-    let narrowing = Narrowing(request.query.clone());
+    let mut blamed = changes.iter().flat_map(|change| record.all(change.key));
+    let is_crossed = blamed.any(|one| !record.values.is_in_scope(one.sets[0], &request.scope));
+    let narrowing = Narrowing::new(
+        request.query.clone(),
+        request.scope.condition().ok().filter(|_| is_crossed),
+    );
     let ([calls, callers], lacks_calls) = record
         .calls
         .as_ref()

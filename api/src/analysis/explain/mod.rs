@@ -56,7 +56,7 @@ use super::budget::Budget;
 use super::slots::{AnalysisSlots, offloaded};
 use super::survey::differences::healthy::{is_about_failure, without};
 use crate::dto::Explanation;
-use crate::input::scope::{ScopeInput, traces_within};
+use crate::input::scope::ScopeInput;
 use crate::input::time::Instant;
 
 /// The places of the two sides in a pair.
@@ -236,10 +236,7 @@ async fn compare(
             .map(|file| file.policies.samplers(&request.tenant))
             .unwrap_or_default(),
         budget: budget.share(choice::TIME_PERCENT),
-        traces: match request.service {
-            Some(_) => request.scope.narrow(request.query.clone())?,
-            None => traces_within(request.scope.condition()?, request.query.clone()),
-        },
+        traces: request.scope.narrow(request.query.clone())?,
         request: &mut request,
     };
     let (samples, mut notes) = chooser.choose().await?;

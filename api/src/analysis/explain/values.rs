@@ -10,6 +10,7 @@ use spandrel_model::otlp::{RawValue, visit_attributes, visit_resource_attributes
 
 use crate::analysis::spans::Name;
 use crate::analysis::survey::differences::attributes::{is_arbitrary, is_symptom};
+use crate::input::scope::ScopeInput;
 use crate::limits::{MAX_CARRIER_BYTES, MAX_CARRIER_VALUES, MAX_SURVEYED_TEXT_BYTES};
 
 /// The bytes that the tables take for a value or a set, beside its content.
@@ -83,6 +84,11 @@ impl Values {
 
     pub(super) fn value(&self, value: ValueId) -> &Value {
         &self.all[value as usize]
+    }
+
+    pub(super) fn is_in_scope(&self, resource: SetId, scope: &ScopeInput) -> bool {
+        let values = self.set(resource).iter().map(|it| self.value(*it));
+        scope.admits(|key| Some(&values.clone().find(|it| it.key == key)?.text))
     }
 
     /// The values of spans by key and text. Of several services, the first counts.

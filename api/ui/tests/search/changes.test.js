@@ -36,7 +36,7 @@ const stage = setStage({
   spans: [
     ...requests("money"),
     ...requests("shop"),
-    ...chain(query("front", { customer: "a" }), query("back")),
+    ...chain({ ...query("front", { customer: "a" }), error: "no stock" }, query("back")),
   ],
 });
 
@@ -63,14 +63,16 @@ test("an incident that has ended says so, and hides neither a later one nor the 
     }
   }));
 
-test("a namespace has only its own calls and cost, but is grouped and searched by attributes of its callers", () =>
+test("a namespace has only its own calls and cost, but is grouped and narrowed by its callers", () =>
   stage.withPage(async (page) => {
     await page.goto("/calls?namespace=back&last=1h");
     assert.equal(await page.locator(".call code").innerText(), "SELECT back");
     await page.goto("/?namespace=back&last=1h&groupBy=customer");
-    await page.getByRole("row", { name: /^a 1 0 %/ }).waitFor();
-    await page.goto('/?namespace=back&last=1h&q={span.customer="a"}');
-    await page.getByRole("heading", { name: "1 trace in all" }).waitFor();
+    await page.getByRole("row", { name: /^a 1 100 %/ }).waitFor();
+    await page.getByRole("button", { name: "no stock" }).click();
+    await page.waitForURL(/q=/);
+    await page.reload();
+    await page.getByRole("heading", { name: "1 failed of 1 trace" }).waitFor();
     await page.goto("/policies?namespace=back");
     await page
       .locator("#cost-by-field")

@@ -78,18 +78,7 @@ impl Calls {
             let is_wanted = match &self.service {
                 _ if self.has_operation => in_tree[at],
                 Some(service) if service != step.service => false,
-                _ => {
-                    key.is_some()
-                        && self.scope.admits(|wanted| {
-                            let mut resource = values
-                                .set(contexts[at].resource)
-                                .iter()
-                                .map(|it| values.value(*it));
-                            resource
-                                .find(|it| it.key == wanted)
-                                .map(|it| it.text.as_str())
-                        })
-                }
+                _ => key.is_some() && values.is_in_scope(contexts[at].resource, &self.scope),
             };
             let is_top = self.has_operation && step.parent.is_none_or(|it| !in_tree[it]);
             let caller = is_top.then(|| Key {

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
+use spandrel_model::predicate::Predicate;
 use spandrel_model::query::Spansets;
 
 use self::attributes::distinct_attributes;
@@ -45,6 +46,7 @@ struct Reading {
     /// The place of the trace in the plan.
     number: usize,
     has_root: bool,
+    leaves_scope: bool,
     failure: Option<Failure>,
     repeats: Vec<Repeat>,
 }
@@ -66,6 +68,7 @@ pub(crate) struct Comparison {
     pub(crate) baseline: Option<Spansets>,
     /// The query that findings narrow: that of the search without its scope.
     pub(crate) shown: Spansets,
+    pub(crate) scope: Predicate,
 }
 
 /// Reads the spans of some selected and some other traces, each once, and compares them.
@@ -90,6 +93,8 @@ pub(crate) async fn differences(
         let (plan, values, hasher) = (Arc::clone(&plan), Arc::clone(&values), RandomState::new());
         let is_wider = others_query.is_some() && *selection != Selection::Failed;
         let own = surveyor.request.filter.query.clone();
+        let scope = Some(comparison.scope.clone()).filter(|scope| *scope != Predicate::default());
+        let outside = scope.map(|scope| Predicate::Not(Box::new(scope)).into());
         move |number: usize, pieces: &[Bytes]| {
             let planned = plan.traces.get(number).filter(|_| !pieces.is_empty())?;
             if is_wider && planned.side == Some(Side::Others) && healthy::finds(&own, pieces) {
@@ -103,6 +108,9 @@ pub(crate) async fn differences(
             Some(Reading {
                 number,
                 has_root: roots::has_root(pieces),
+                leaves_scope: outside
+                    .as_ref()
+                    .is_some_and(|it| healthy::finds(it, pieces)),
                 failure: planned
                     .is_selected_failure()
                     .then(|| Failure::of(pieces))
@@ -117,7 +125,8 @@ pub(crate) async fn differences(
         .map(|one| (one.found.trace_id, one.found.span_count));
     let readings = reader.read(wanted.collect(), budget, read).await?;
     let readings: Vec<Reading> = readings.into_iter().filter_map(|(_, one)| one).collect();
-    let narrowing = Narrowing(comparison.shown);
+    let is_crossed = readings.iter().any(|one| one.leaves_scope);
+    let narrowing = Narrowing::new(comparison.shown, is_crossed.then_some(comparison.scope));
     offloaded(move || {
         Ok(DifferencesResponse {
             others_query,

@@ -1,6 +1,7 @@
 //! Writes the queries that lead from a finding to its traces.
 
 use spandrel_model::meaning::Endpoint;
+use spandrel_model::predicate::Predicate;
 use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::template::{Template, escaped};
 use spandrel_model::traceql::{parse, quoted};
@@ -9,6 +10,16 @@ use spandrel_model::traceql::{parse, quoted};
 pub(crate) struct Narrowing(pub(crate) Spansets);
 
 impl Narrowing {
+    /// `crossed` is the scope of the search, if its traces have spans outside it. A finding may name such a span, and as a
+    /// lone filter it would be looked for only inside the scope.
+    pub(crate) fn new(query: Spansets, crossed: Option<Predicate>) -> Self {
+        Self(
+            crossed
+                .filter(|_| query.is_everything())
+                .map_or(query, Spansets::from),
+        )
+    }
+
     /// The query for those of its traces that `further` finds too, on any span. `None` if `further` exceeds a limit of
     /// queries.
     pub(crate) fn to(&self, further: &str) -> Option<String> {
