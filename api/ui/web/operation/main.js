@@ -1,10 +1,10 @@
 // The page of one operation: its curves, its failures, where its time goes, and its callers.
 
 import { millis, shareText } from "../counts/columns.js";
-import { sum } from "../counts/folds.js";
 import { OTHER } from "../counts/names.js";
 import { CountsPage } from "../counts/page.js";
 import { slowerThan } from "../counts/searches.js";
+import { sum } from "../counts/sum.js";
 import { whatChanged } from "../explain/link.js";
 import { offerGroups } from "../groups/section.js";
 import { address, parameters } from "../lib/address.js";
