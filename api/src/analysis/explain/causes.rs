@@ -81,7 +81,15 @@ impl Record {
             .is_none()
             .then(|| self.fellows(change, &sides, carriers.first().copied()));
         let carriers = match fellows.flatten() {
-            Some(fellows) => vec![fellows],
+            Some(fellows) => {
+                // A release that fails only on some pods, or for some customers, is still to blame.
+                let stays = |it: &ValueId| {
+                    !fellows.contains(it)
+                        && (change.canary == Some(*it) || self.values.value(*it).key == VERSION)
+                };
+                let further = carriers.into_iter().find(stays).map(|value| vec![value]);
+                Vec::from_iter([fellows].into_iter().chain(further))
+            }
             None => carriers.into_iter().map(|value| vec![value]).collect(),
         };
         let first = carriers.first().map_or(&[][..], Vec::as_slice);

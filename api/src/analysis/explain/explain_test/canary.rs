@@ -222,3 +222,22 @@ fn failing_pods_are_named_and_nothing_else() {
         ("k8s.pod.name", 1)
     );
 }
+
+#[test]
+fn a_release_is_named_beside_the_pods_on_which_it_fails() {
+    let answer = explained(|number, is_later| {
+        let pod = number % 6;
+        let server = prices(30)
+            .failing(is_later && pod < 2)
+            .on("k8s.pod.name", pod);
+        shop([call(
+            1,
+            server.on("service.version", pick(is_later, "v2", "v1")),
+        )])
+    });
+    let named = answer.causes[0].attributes.iter();
+    assert_eq!(
+        Vec::from_iter(named.map(|it| (&*it.key, it.other_values.len()))),
+        [("k8s.pod.name", 1), ("service.version", 0)]
+    );
+}
