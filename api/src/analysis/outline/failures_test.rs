@@ -301,6 +301,65 @@ fn the_calls_of_a_failed_callee_do_not_clear_it() {
     assert_eq!(outline(&spans).first_error.unwrap().description, "broken");
 }
 
+/// A request that retried several equal calls was taken for a loop, so its pauses counted as its own work.
+#[test]
+fn a_pause_after_failures_tells_retries_from_a_loop() {
+    for (starts, other_work, is_retry) in [
+        ([10, 70, 81], None, true),
+        ([10, 70, 230], Some((81, 229)), true),
+        ([10, 70, 81], Some((20, 22)), true),
+        ([10, 70, 130], None, false),
+        ([10, 23, 33], None, false),
+        ([10, 70, 81], Some((21, 69)), false),
+    ] {
+        let mut spans = vec![span(1, 0, "job", 0, 250)];
+        spans.extend(other_work.map(|(from, to)| span(2, 1, "save", from, to)));
+        spans.extend(starts.map(|from| {
+            let call = of_kind(3, span(from, 1, "POST", from, from + 10));
+            let call = with("http.request.method=POST,url.full=http://bank/pay", call);
+            if from == 10 {
+                failed("busy", call)
+            } else {
+                call
+            }
+        }));
+        let (description, attempts): (_, &[_]) = if is_retry {
+            ("busy (at bank), recovered", &[2])
+        } else {
+            ("busy (at bank)", &[])
+        };
+        check(&Vec::from_iter(&spans), description, attempts);
+    }
+}
+
+#[test]
+fn a_fixed_rate_and_giving_up_are_no_recovery() {
+    let fixed_rate = [
+        (10, 12, true),
+        (60, 105, false),
+        (110, 155, false),
+        (160, 205, false),
+    ];
+    let given_up = [
+        (10, 20, true),
+        (70, 80, true),
+        (81, 90, false),
+        (91, 100, false),
+    ];
+    for calls in [fixed_rate, given_up] {
+        let mut spans = vec![span(1, 0, "job", 0, 250)];
+        spans.extend(calls.map(|(from, to, has_failed)| {
+            let call = with("rpc.method=Pay", of_kind(3, span(from, 1, "Pay", from, to)));
+            if has_failed {
+                failed("busy", call)
+            } else {
+                call
+            }
+        }));
+        check(&Vec::from_iter(&spans), "busy", &[]);
+    }
+}
+
 /// The next row of a loop was taken for a second attempt, so a lost row read as recovered.
 #[test]
 fn the_next_item_of_a_loop_is_no_retry() {

@@ -13,6 +13,7 @@ mod failures;
 mod folds;
 mod gaps;
 mod labels;
+mod loops;
 mod merged;
 mod own_time;
 mod recovery;

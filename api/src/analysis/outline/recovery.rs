@@ -1,10 +1,11 @@
 //! Finds the errors from which a request has recovered: a later attempt succeeded, or a server still answered well.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::meaning::{Failure, Role};
 
 use super::clocks::{Aligned, ends_by};
+use super::loops::{is_loop, retried_items};
 use super::spans::Facts;
 use super::tree::Tree;
 
@@ -113,7 +114,7 @@ fn turns(tree: &Tree, equal_calls: &[Vec<Attempt>]) -> BTreeMap<usize, Turn> {
 }
 
 /// The times and the node of a call, and whether it has failed.
-type Attempt = ((i64, i64), usize, bool);
+pub(super) type Attempt = ((i64, i64), usize, bool);
 
 /// Whether a call has ended before the next began, and no other service has answered it.
 fn precedes(tree: &Tree, (times, at, _): Attempt, ((start, _), next, _): Attempt) -> bool {
@@ -138,7 +139,7 @@ fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attem
     }
     let parent = |at: usize| tree.span(spans, tree.nodes[at].parent?);
     let mut equal_calls = BTreeMap::<_, Vec<_>>::new();
-    for (at, request) in requests.into_iter().enumerate() {
+    for (at, &request) in requests.iter().enumerate() {
         let Some(span) = tree.span(spans, at) else {
             continue;
         };
@@ -172,23 +173,18 @@ fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attem
             .or_default()
             .push((times, at, has_failed));
     }
-    equal_calls.retain(|_, calls| {
-        calls.sort_unstable();
-        !is_loop(tree, spans, calls)
-    });
-    equal_calls.into_values().collect()
-}
-
-/// Retries end with the first success. Calls that go on after it are a loop over items or hosts, if they can differ in
-/// those. Then the call after a failure is taken for the next item, unless the client counts its attempts.
-fn is_loop(tree: &Tree, spans: &[Facts], calls: &[Attempt]) -> bool {
-    let all = calls
-        .iter()
-        .filter_map(|(_, at, has_failed)| Some((&tree.span(spans, *at)?.own.call, has_failed)));
-    let mut successes = all.clone().filter(|(_, has_failed)| !**has_failed);
-    successes.next().is_some_and(|(first, _)| {
-        successes.any(|(next, _)| next.has_hidden_content || next.peer != first.peer)
-    }) && !all.clone().any(|(call, _)| call.is_resent)
+    let troubled = (0..requests.len()).filter(|at| has_error[requests[*at]]);
+    let times = BTreeSet::from_iter(troubled.map(|at| (requests[at], aligned.times(tree, at))));
+    let runs = equal_calls
+        .into_iter()
+        .flat_map(|((request, ..), mut calls)| {
+            calls.sort_unstable();
+            match request.filter(|_| is_loop(tree, spans, &calls)) {
+                Some(request) => retried_items(&calls, request, &times),
+                None => vec![calls],
+            }
+        });
+    runs.collect()
 }
 
 /// Marks each failed call that its request has made again with success, and each consumer with an error whose message was
