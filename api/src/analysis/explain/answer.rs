@@ -7,7 +7,7 @@ use super::changes::{Bar, Change, LEAST_RISE};
 use super::queues::Delay;
 use super::record::{Measure, Record};
 use super::roots::Root;
-use super::statistics::{ENOUGH_TRACES, Scale};
+use super::statistics::{CERTAIN, ENOUGH_TRACES, LIKELY, Scale};
 use super::{AFTER, BEFORE, ExplainRequest, Notes, doubts};
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::analysis::survey::rounded;
@@ -163,7 +163,7 @@ fn compare(
 ) -> Vec<Change> {
     let (mut causes, rearranged) = record.changes(Bar::CAUSE);
     if causes.is_empty() {
-        causes = record.changes_of_kinds();
+        causes = of_few_requests(record, CERTAIN);
     }
     for place in rearranged.into_iter().take(MAX_NAMED_REASONS) {
         let place = record.places.named(place);
@@ -202,6 +202,16 @@ fn compare(
     causes
 }
 
+/// The changes that hardly move the mean of all requests.
+fn of_few_requests(record: &Record, errors: f64) -> Vec<Change> {
+    let of_kinds = record.changes_of_kinds(errors);
+    if of_kinds.is_empty() {
+        record.new_failures(errors)
+    } else {
+        of_kinds
+    }
+}
+
 /// The backlogs, and the consumers without one that miss messages. Notes the other waits that have grown.
 fn of_queues(request: &ExplainRequest, record: &Record, notes: &mut Notes) -> Vec<Change> {
     let waits = record.longer_waits().into_iter();
@@ -233,6 +243,9 @@ fn of_queues(request: &ExplainRequest, record: &Record, notes: &mut Notes) -> Ve
 /// Notes the changes that are too uncertain or too small for a cause.
 fn note_suspicions(record: &Record, slower: Option<Change>, notes: &mut Notes) {
     let (mut likely, _) = record.changes(Bar::SUSPICION);
+    if likely.is_empty() {
+        likely = of_few_requests(record, LIKELY);
+    }
     record.rank(&mut likely);
     if let Some(change) = likely.first() {
         let sentence = record.sentence_of(change);

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::changes::{Bar, Change};
 use super::mix::names_sender;
 use super::record::{Observation, Record};
-use super::statistics::{CERTAIN, LEAST_TRACES, Points};
+use super::statistics::{CERTAIN, ENOUGH_TRACES, LEAST_TRACES, Points};
 use super::values::{Value, ValueId};
 use crate::limits::MAX_CARRIER_VALUES;
 
 pub(super) const VERSION: &str = "service.version";
-/// Of values that the same spans have, those of these keys come first. People know a process by them.
+/// People know a process by these keys, so they come first among the values that the same spans have.
 const KNOWN_KEYS: [&str; 4] = [VERSION, "k8s.pod.name", "host.name", "service.instance.id"];
 /// The share of a change that may remain without its carrier.
 const MOST_REMAINING: f64 = 0.25;
@@ -22,6 +22,32 @@ const MOST_FELLOWS: usize = 8;
 const MUCH_WIDER: f64 = 1.5;
 
 impl Record {
+    /// The values that a cause names. Those of one list have the same key.
+    pub(super) fn named_carriers(
+        &self,
+        change: &Change,
+        sides: &[Vec<Observation>; 2],
+    ) -> Vec<Vec<ValueId>> {
+        if change.silent.is_some() {
+            return Vec::from_iter(change.canary.map(|value| vec![value]));
+        }
+        let mut carriers = self.carriers(change, sides);
+        // A pod that is compared with its own past has its name on both sides.
+        if let Some(value) = change.canary.filter(|it| !carriers.contains(it)) {
+            carriers.insert(0, value);
+        }
+        let Some(fellows) = self.fellows(change, sides, carriers.first().copied()) else {
+            return carriers.into_iter().map(|value| vec![value]).collect();
+        };
+        // A release that fails only on some pods, or for some customers, is still to blame.
+        let stays = |it: &ValueId| {
+            !fellows.contains(it)
+                && (change.canary == Some(*it) || self.values.value(*it).key == VERSION)
+        };
+        let further = carriers.into_iter().find(stays).map(|value| vec![value]);
+        [fellows].into_iter().chain(further).collect()
+    }
+
     /// The narrowest comes first.
     pub(super) fn carriers(&self, change: &Change, sides: &[Vec<Observation>; 2]) -> Vec<ValueId> {
         let mut counts = BTreeMap::<ValueId, usize>::new();
@@ -83,7 +109,7 @@ impl Record {
 
     /// Several pods, versions or customers that carry a change together, the worst first. They include `carrier`, or are
     /// much narrower.
-    pub(super) fn fellows(
+    fn fellows(
         &self,
         change: &Change,
         sides: &[Vec<Observation>; 2],
@@ -164,11 +190,13 @@ impl Record {
             .map(|has| part(&|one| changed.iter().any(|it| self.has(one, *it)) == has));
         let [now, others_were, others] =
             [&inside[1], &outside[0], &outside[1]].map(|side| Points::of(self, side));
-        let remaining = (others.mean() - others_were.mean()) / (change.means[1] - change.means[0]);
+        // Chance can hide a change of all in the spans that were always worse, or in a small part of a canary.
+        let are_others_well = (now.mean() > others.mean()) == change.has_risen()
+            && (change.canary.is_none() || others.len() as f64 >= ENOUGH_TRACES);
         ((2..=MOST_FELLOWS).contains(&changed.len())
-            && remaining <= MOST_REMAINING
-            && now.errors_from(&others, change.key.1.scale()) >= CERTAIN)
-            .then_some(changed)
+            && are_others_well
+            && is_confined(change, [&now, &others], others_were.mean()))
+        .then_some(changed)
     }
 
     pub(super) fn has(&self, observation: &Observation, value: ValueId) -> bool {
@@ -202,14 +230,20 @@ impl Record {
             };
             return [was, others_were]
                 .iter()
-                .all(|mean| (outside.mean() - mean) / (now - was) <= MOST_REMAINING)
-                && inside.errors_from(&outside, change.key.1.scale()) >= CERTAIN;
+                .all(|mean| is_confined(change, [&inside, &outside], *mean));
         }
         // All spans have it now. The baseline may have the beginning of a release.
         early.len() == 0
             || usual.weight() > early.weight()
                 && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING
     }
+}
+
+/// Whether some spans clearly differ from the others, and those have nearly kept their mean.
+fn is_confined(change: &Change, [inside, others]: [&Points; 2], others_were: f64) -> bool {
+    let [was, now] = change.means;
+    (others.mean() - others_were) / (now - was) <= MOST_REMAINING
+        && inside.errors_from(others, change.key.1.scale()) >= CERTAIN
 }
 
 fn fame(key: &str) -> usize {

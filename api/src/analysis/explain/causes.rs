@@ -67,31 +67,7 @@ impl Record {
         } else {
             self.sides_of(change)
         };
-        let mut carriers = if change.silent.is_some() {
-            Vec::new()
-        } else {
-            self.carriers(change, &sides)
-        };
-        // A pod that is compared with its own past has its name on both sides.
-        if let Some(value) = change.canary.filter(|it| !carriers.contains(it)) {
-            carriers.insert(0, value);
-        }
-        let fellows = change
-            .silent
-            .is_none()
-            .then(|| self.fellows(change, &sides, carriers.first().copied()));
-        let carriers = match fellows.flatten() {
-            Some(fellows) => {
-                // A release that fails only on some pods, or for some customers, is still to blame.
-                let stays = |it: &ValueId| {
-                    !fellows.contains(it)
-                        && (change.canary == Some(*it) || self.values.value(*it).key == VERSION)
-                };
-                let further = carriers.into_iter().find(stays).map(|value| vec![value]);
-                Vec::from_iter([fellows].into_iter().chain(further))
-            }
-            None => carriers.into_iter().map(|value| vec![value]).collect(),
-        };
+        let carriers = self.named_carriers(change, &sides);
         let first = carriers.first().map_or(&[][..], Vec::as_slice);
         let attributes = Vec::from_iter(carriers.iter().map(|values| self.carrier(values, change)));
         let ((kind, unit), means) = (kind_and_unit(change), self.shown_means(change, &sides));

@@ -15,11 +15,12 @@ use spandrel_model::survey::{
     DroppedTraces, Outcomes, SampledTrace, Selector, SurveyAnswer, SurveyRequest,
 };
 
-use super::statistics::{ENOUGH_TRACES, effective_size};
+use super::statistics::ENOUGH_TRACES;
 use super::{AFTER, BEFORE, ExplainRequest, Notes, Period, seconds};
 use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::probe::Probe;
 use crate::analysis::services::statistics;
+use crate::analysis::survey::differences::strata::effective_size;
 use crate::input::query::RangeInput;
 use crate::input::scope::ScopeInput;
 use crate::input::services::StatisticsInput;

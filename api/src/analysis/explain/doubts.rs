@@ -7,8 +7,9 @@ use super::changes::{Bar, Change, LEAST_FACTOR, LEAST_RISE};
 use super::record::{Measure, Record};
 use super::roots::Root;
 use super::silence::{OUTAGE_SHARE, PAUSE_FACTOR, is_steady, longest_pause, starts};
-use super::statistics::{ENOUGH_TRACES, LEAST_TRACES, effective_size, ratio};
+use super::statistics::{ENOUGH_TRACES, LEAST_TRACES, ratio};
 use super::{AFTER, BEFORE, ExplainRequest, Notes, seconds};
+use crate::analysis::survey::differences::strata::effective_size;
 use crate::input::time::format_second;
 use crate::limits::MAX_NAMED_REASONS;
 

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::meaning::GRAPHQL_OPERATION;
-use spandrel_model::meaning::Request;
+use spandrel_model::meaning::{GRAPHQL_OPERATION, Request};
 use spandrel_model::otlp::visit_attributes;
 use spandrel_model::template::{Template, shortened};
 
@@ -14,8 +13,9 @@ use super::changes::LEAST_FACTOR;
 use super::measure::Measured;
 use super::places::PlaceId;
 use super::record::Record;
-use super::statistics::{CERTAIN, LEAST_TRACES, effective_size};
+use super::statistics::{CERTAIN, LEAST_TRACES};
 use super::{AFTER, BEFORE};
+use crate::analysis::survey::differences::strata::effective_size;
 use crate::limits::{MAX_REQUEST_TRAITS, MAX_SURVEYED_TEXT_BYTES};
 
 /// A key names the sender if it ends in one of these words, or in one of them and an ending.
@@ -73,12 +73,14 @@ impl Measured<'_> {
             let path = Template::of(request.path().unwrap_or("/"));
             traits.insert("path".to_owned(), path.as_str().to_owned());
         }
+        let mut is_graphql = false;
         let spans = self.contexts.iter().zip(&self.waits.steps);
         for (context, _) in spans.filter(|(_, step)| !step.span.role.is_outgoing()) {
             // Further down, an operation is the choice of a program.
             let is_asked = [self.root, handler].contains(&context.entry);
             // Stored spans are valid. If not, the attributes before the fault are used.
             let _ = visit_attributes(context.message, &mut |key, value| {
+                is_graphql |= is_asked && key == "graphql.operation.type";
                 if (names_sender(key) || is_asked && key == GRAPHQL_OPERATION)
                     && traits.len() < MAX_REQUEST_TRAITS
                     && !traits.contains_key(key)
@@ -86,6 +88,11 @@ impl Measured<'_> {
                     traits.extend(value.text().map(|text| (key.to_owned(), shortened(&text))));
                 }
             });
+        }
+        if is_graphql {
+            traits
+                .entry(GRAPHQL_OPERATION.to_owned())
+                .or_insert_with(|| "nil".to_owned());
         }
         traits
     }

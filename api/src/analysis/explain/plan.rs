@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::survey::{SampledTrace, fingerprint};
-use spandrel_model::template::Template;
 
 use super::choice::Sample;
-use crate::analysis::survey::differences::strata::{Candidate, allot, stratify};
+use crate::analysis::survey::differences::strata::{Candidate, allot, allot_among, stratify};
 use crate::limits::EXPLAINED_TRACES;
 
 /// Each stratum is read at least once, and the other reads go by weight.
 const MOST_STRATA: usize = EXPLAINED_TRACES / 2;
 /// The share of the reads that goes by the square roots of the weights, so that rare operations and failures can be tested.
 const EVEN_SHARE: f64 = 0.4;
+/// So many reads go to failed traces first. Only those that are read count as evidence, however rare they are.
+const FAILURE_READS: usize = EXPLAINED_TRACES / 8;
 /// Traces that take so many times as long as the mean of their root operation are a stratum. Otherwise a few would sway it.
 const SLOW_FACTOR: f64 = 2.0;
 
@@ -78,6 +79,9 @@ impl Plan {
             stratum.weight =
                 (1.0 - EVEN_SHARE) * sent / self.totals[side] + EVEN_SHARE * sent.sqrt() / roots;
         }
+        allot_among(&mut strata, FAILURE_READS, |one| {
+            one.members[0].found.has_failed()
+        });
         allot(&mut strata, EXPLAINED_TRACES);
         for (stratum, members) in (first..).zip(&strata) {
             let mut chosen = Vec::from_iter(members.chosen(stratum));
@@ -110,9 +114,7 @@ fn candidates(sample: &Sample) -> Vec<Candidate<'_>> {
                 ),
                 numbers.len(),
             );
-            let root = *numbers
-                .entry((service, Template::of(name), class))
-                .or_insert(next);
+            let root = *numbers.entry((service, name, class)).or_insert(next);
             candidates.push(Candidate {
                 found,
                 root,

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use spandrel_model::meaning::{Failure, Meaning};
 use spandrel_model::template::{Template, common};
 
-use super::changes::Change;
+use super::changes::{Bar, Change};
 use super::measure::Measured;
 use super::places::{PlaceId, Places};
-use super::record::{Measure, Observation, Record};
+use super::record::{Key, Measure, Observation, Record};
+use super::statistics::Points;
+use super::{AFTER, BEFORE};
 use crate::analysis::spans::{Name, beginning};
 use crate::limits::MAX_SURVEYED_TEXT_BYTES;
 
@@ -71,6 +73,40 @@ fn description(message: &[u8]) -> String {
 }
 
 impl Record {
+    /// The failures with a message that the baseline lacks. All requests of one customer may be a small share of the calls.
+    pub(super) fn new_failures(&self, errors: f64) -> Vec<Change> {
+        let keys = self.suspect_keys().filter(|key| key.1 == Measure::Failed);
+        let faint = keys.filter_map(|key| self.change(key, Bar::FAINT));
+        faint
+            .filter(|one| self.errors_of_new_failure(one.key) >= Some(errors))
+            .collect()
+    }
+
+    /// The standard errors of the most frequent new message.
+    fn errors_of_new_failure(&self, key: Key) -> Option<f64> {
+        let message = |one: &Observation| {
+            let reason = self.traces[one.trace].reasons.get(&key.0)?;
+            (one.sum > 0.0).then(|| Template::of(&reason.text))
+        };
+        let (mut sides, mut counts) = (self.compared(key), BTreeMap::<_, usize>::new());
+        for text in sides[AFTER].iter().filter_map(message) {
+            *counts.entry(text).or_default() += 1;
+        }
+        for text in sides[BEFORE].iter().filter_map(message) {
+            counts.remove(&text);
+        }
+        let (new, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        for one in sides
+            .iter_mut()
+            .flatten()
+            .filter(|one| message(one).as_ref() != Some(&new))
+        {
+            one.sum = 0.0;
+        }
+        let [before, after] = sides.map(|side| Points::of(self, &side));
+        Some(after.errors_from(&before, key.1.scale()))
+    }
+
     /// The end of the sentence of a change. It says what holds for most of the period's spans that show it.
     pub(super) fn reason(&self, change: &Change, after: &[Observation]) -> Option<String> {
         let (place, least) = match change.key {

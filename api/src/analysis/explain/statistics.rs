@@ -61,14 +61,6 @@ pub(super) fn ratio(sum: f64, count: f64) -> f64 {
     (sum + 0.0) / count.max(f64::MIN_POSITIVE)
 }
 
-/// Kish's effective sample size: unequal weights tell as much as fewer traces.
-pub(super) fn effective_size(weights: impl Iterator<Item = f64>) -> f64 {
-    let (sum, squares) = weights.fold((0.0, 0.0), |(sum, squares), one| {
-        (sum + one, squares + one * one)
-    });
-    ratio(sum * sum, squares)
-}
-
 impl Points {
     pub(super) fn of(record: &Record, observations: &[Observation]) -> Self {
         let points = observations

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::AFTER;
 use super::super::changes::{Bar, Change};
 use super::super::record::{Key, Measure, Observation, Record};
-use super::super::statistics::{CERTAIN, LIKELY, Points};
+use super::super::statistics::{LIKELY, Points};
 use super::Canary;
 
 /// The most kinds that are tested.
 const MOST_KINDS: usize = 50;
 /// Each kind multiplies the tests, and with them the differences by chance.
-const LEAST_ERRORS: f64 = CERTAIN + 1.0;
+const FURTHER_ERRORS: f64 = 1.0;
 
 impl Record {
-    /// The times and failures that have changed much for some kinds.
-    pub(in super::super) fn changes_of_kinds(&self) -> Vec<Change> {
+    /// The times and failures that have changed much for some kinds, with the certainty that `errors` gives to one test.
+    pub(in super::super) fn changes_of_kinds(&self, errors: f64) -> Vec<Change> {
         let (values, mut counts) = (self.values.of_spans(), BTreeMap::<_, usize>::new());
         let traits = self.of_side(AFTER).flat_map(|one| &one.traits);
         for value in traits.filter_map(|(key, text)| values.get(&(key, text))) {
@@ -35,16 +35,16 @@ impl Record {
         let keys = self
             .suspect_keys()
             .filter(|key| matches!(key.1, Measure::Time | Measure::Failed));
-        keys.flat_map(|key| self.changes_among(&kinds, key))
+        keys.flat_map(|key| self.changes_among(&kinds, key, errors + FURTHER_ERRORS))
             .collect()
     }
 
-    fn changes_among(&self, kinds: &[Canary], key: Key) -> Vec<Change> {
+    fn changes_among(&self, kinds: &[Canary], key: Key, errors: f64) -> Vec<Change> {
         let (all, mut changes, mut affected) = (self.compared(key), Vec::new(), BTreeSet::new());
         // The narrowest comes first. The plan of a slow customer says nothing more.
         for kind in kinds.iter().rev() {
             if let Some(change) = self.change_of(kind, key, &all, Bar::KIND)
-                && self.latest_errors(key, without(kind.narrow(&all), &affected)) >= LEAST_ERRORS
+                && self.latest_errors(key, without(kind.narrow(&all), &affected)) >= errors
             {
                 changes.push(change);
                 affected.extend(kind.traces());

@@ -145,7 +145,7 @@ fn one_pod_of_many_is_compared_with_its_own_past() {
     assert!((150.0..170.0).contains(&cause.after), "{cause:?}");
 }
 
-/// Of several faulty pods, none or only the worst was named.
+/// Only the worst of several faulty pods was named, or none.
 #[test]
 fn several_pods_carry_a_change_together() {
     for slow_ms in [[500, 400, 300], [3_000, 200, 100]] {
@@ -194,6 +194,54 @@ fn a_late_delay_is_blamed_on_a_customer_only_if_the_others_lack_it() {
         });
         check(&answer, &[expected]);
     }
+}
+
+/// A customer whose delay was nearly certain went unmentioned.
+#[test]
+fn a_growing_delay_of_a_customer_is_a_doubt_before_it_is_a_cause() {
+    let mut stages = Vec::from_iter((0..=10).map(|delayed| {
+        let answer = explained_with(300, None, |number, is_later| {
+            let (customer, turn) = (number % 10, number / 10);
+            let delay = pick(is_later && customer == 0 && turn * 3 % 10 < delayed, 200, 0);
+            let root = serve("web", "GET /", 20 + 150 * customer + delay, []);
+            (root.tag("customer.id", format!("c{customer}")), 1.0)
+        });
+        (
+            answer.causes.len(),
+            answer.hints.concat().contains("customer.id=c0"),
+        )
+    }));
+    stages.dedup();
+    assert_eq!(stages, [(0, false), (0, true), (1, false)]);
+}
+
+/// Few of these traces were read, and their share was too small for a cause.
+#[test]
+fn a_rare_customer_whose_requests_begin_to_fail_is_named() {
+    for (has_failed_before, expected) in [(false, &["web errors c0"][..]), (true, &[])] {
+        let answer = explained_with(3_000, None, |number, is_later| {
+            let customer = number % 120;
+            let root = serve("web", "GET /", 20, [])
+                .failing(customer == 0 && (is_later || has_failed_before));
+            (root.tag("customer.id", format!("c{customer}")), 1.0)
+        });
+        check(&answer, expected);
+    }
+}
+
+/// The noise of the slowest customer hid its delay, so all others were blamed.
+#[test]
+fn the_fast_customers_are_not_blamed_for_a_delay_of_all() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let customer = number % 8;
+        let noise = pick(!is_later && number % 80 == 0, 3_000, 0);
+        let ms = pick(customer == 0, 1_000, 20) + noise + pick(is_later, 300, 0);
+        (
+            serve("web", "GET /", ms, []).tag("customer.id", format!("c{customer}")),
+            1.0,
+        )
+    });
+    check(&answer, &["web slower"]);
 }
 
 /// The versions of the faulty pods were blamed, and one slow request made the summary claim a slowdown.

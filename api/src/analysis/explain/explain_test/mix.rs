@@ -75,6 +75,14 @@ fn another_mix_behind_one_endpoint_is_no_cause() {
     };
     check(&mixed(|is_heavy, _| graphql(is_heavy)), &[]);
     check(&mixed(|is_heavy, later| graphql(!is_heavy && !later)), &[]);
+    let unnamed = || {
+        let query = inner("query", 1, [select(300)]).tag("graphql.operation.type", "query");
+        serve("api", "POST /graphql", 2, [query])
+    };
+    check(
+        &mixed(|is_heavy, _| pick(is_heavy, unnamed(), graphql(false))),
+        &[],
+    );
     let by_path = explained_with(300, None, |number, later| {
         let is_heavy = number % 10 < pick(later, 7, 1);
         let (path, ms) = pick(is_heavy, ("reports", 300), ("items", 5));

@@ -7,6 +7,18 @@ use spandrel_model::survey::SampledTrace;
 
 use super::super::sample::rounded;
 
+/// Kish's effective sample size: unequal weights tell as much as fewer traces.
+pub(crate) fn effective_size(weights: impl Iterator<Item = f64>) -> f64 {
+    let (sum, squares) = weights.fold((0.0, 0.0), |(sum, squares), one| {
+        (sum + one, squares + one * one)
+    });
+    if squares > 0.0 {
+        sum * sum / squares
+    } else {
+        0.0
+    }
+}
+
 /// A trace that may be read.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate<'a> {
@@ -83,13 +95,23 @@ pub(crate) fn stratify<'a>(
     strata
 }
 
-/// Shares out reads in proportion to the weights. Each stratum already has one.
+/// Shares out reads in proportion to the weights. They include those that the strata already have.
 pub(crate) fn allot(strata: &mut [Stratum<'_>], reads: usize) {
+    let given = strata.iter().map(|one| one.reads).sum();
+    allot_among(strata, reads.saturating_sub(given), |_| true);
+}
+
+/// Shares out further reads among some strata.
+pub(crate) fn allot_among(
+    strata: &mut [Stratum<'_>],
+    reads: usize,
+    is_wanted: fn(&Stratum<'_>) -> bool,
+) {
     let need = |one: &Stratum<'_>| one.weight / one.reads as f64;
-    for _ in strata.len()..reads {
+    for _ in 0..reads {
         let open = strata
             .iter_mut()
-            .filter(|one| one.reads < one.members.len());
+            .filter(|one| one.reads < one.members.len() && is_wanted(one));
         match open.max_by(|one, other| need(one).total_cmp(&need(other))) {
             Some(neediest) => neediest.reads += 1,
             None => return,
