@@ -3,7 +3,6 @@
 use spandrel_model::error::PortError;
 use spandrel_model::ids::NodeId;
 use spandrel_model::ports::Query;
-use spandrel_model::query::Statement;
 use spandrel_model::search::{
     FoundTrace, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
@@ -77,8 +76,6 @@ impl ResultPage {
         if request.cursor.is_some() {
             return;
         }
-        let units = hints::units::for_query(&Statement::Search(request.filter.query.clone()));
-        self.hints.sentences.extend(units);
         let mut existing = self.receipt.clone();
         existing.accept_expired_drops();
         let is_complete = existing.is_complete() && self.next_cursor.is_none();

@@ -35,7 +35,7 @@ impl ExplainedSeries {
         caching: Caching,
     ) -> Result<Self, PortError> {
         resolve_series(query, &tenant, &mut input).await?;
-        let range = input.range;
+        let (range, may_lack_unit) = (input.range, input.conditions.may_lack_unit);
         let request = input.into_request(tenant, now(), caching)?;
         let running_from = request.steps.running_from(now()).map(Instant);
         let budget = Budget::new(request.timeout_ms);
@@ -49,7 +49,9 @@ impl ExplainedSeries {
             .extend(counted::note(&request.query).filter(|_| is_sampled));
         hints.extend(hints::for_series(query, &request, &answer, budget).await);
         let (unit, statement) = (request.query.unit(), Statement::Metrics(request.query));
-        hints.sentences.extend(hints::units::for_query(&statement));
+        hints
+            .sentences
+            .extend(hints::units::for_query(&statement).filter(|_| may_lack_unit));
         hints.sentences.extend(range.hint());
         Ok(Self {
             answer,

@@ -14,7 +14,7 @@ use crate::input::query::check_text;
 use crate::input::scope::ScopeInput;
 use crate::input::search_text::{is_query, read_text};
 use crate::input::tag::{KINDS, STATUSES, read_tag};
-use crate::input::time::ms_to_nanos;
+use crate::input::time::{has_short_duration, ms_to_nanos};
 use crate::input::trace_id::parse_trace_id;
 use crate::limits::MAX_CONDITIONS;
 
@@ -215,6 +215,8 @@ pub(crate) struct Conditions {
     pub(crate) text_is_query: bool,
     /// Whether a query ends in `with(sample=false)`.
     pub(crate) forbids_sample: bool,
+    /// Whether a very short duration can only come from a number without a unit.
+    pub(crate) may_lack_unit: bool,
 }
 
 impl Declared for Conditions {
@@ -247,6 +249,10 @@ impl Declared for Conditions {
             scope: ScopeInput::from_parameters(parameters)?.condition()?,
             has_query: query.is_some() || text.is_some(),
             text_is_query: text.as_deref().is_some_and(is_query),
+            may_lack_unit: query
+                .iter()
+                .chain(&text)
+                .any(|one| !has_short_duration(one)),
             forbids_sample: query
                 .iter()
                 .chain(&text)

@@ -1,11 +1,13 @@
 //! The search for traces.
 
 use spandrel_model::ids::TenantId;
+use spandrel_model::query::Statement;
 use spandrel_model::search::{SearchOrder, SearchRequest};
 
 use super::survey::Sharing;
 use super::{Backend, Operation, Route};
 use crate::analysis::budget::Budget;
+use crate::analysis::hints::units;
 use crate::analysis::search::ResultPage;
 use crate::analysis::survey::{Selection, Surveyor, add_columns, search_selected};
 use crate::analysis::words::resolve_search;
@@ -80,6 +82,7 @@ impl Search {
         let (mut input, selection, query) = (self.input, self.selection, node.query());
         resolve_search(query, &tenant, &mut input).await?;
         let (range, cursor, hints) = (input.range, input.page_cursor()?, input.hints);
+        let may_lack_unit = input.conditions.may_lack_unit && cursor.is_none();
         let request = match &selection {
             None => input.into_newest_request(tenant, now())?,
             // The columns of the heat map end now.
@@ -100,6 +103,10 @@ impl Search {
         };
         page.hints.sentences.extend(range.hint());
         if hints != Some(false) {
+            if may_lack_unit {
+                let statement = Statement::Search(request.filter.query.clone());
+                page.hints.sentences.extend(units::for_query(&statement));
+            }
             page.add_hints(query, &request, selection, budget).await;
         }
         Ok((page, request, budget))

@@ -385,6 +385,8 @@ async fn a_duration_without_a_unit_gets_a_hint_even_on_a_full_page() {
         ("{ traceDuration > 0.5 }", true),
         ("{ duration > 0 }", false),
         ("{ duration > 500us }", false),
+        ("{ duration > 5us }", false),
+        ("{ duration < 500ns }", false),
         ("{ traceDuration > 500ns }", false),
     ] {
         let found = ask(&node, SEARCH, &[("q", q), ("limit", "1")]).await;

@@ -12,7 +12,7 @@ mod renamed;
 pub(crate) mod similar;
 mod tree;
 mod types;
-pub(super) mod units;
+pub(crate) mod units;
 
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};

@@ -13,7 +13,6 @@ use super::names::named_service;
 use super::similar::{absence, shown};
 use super::tree::attribute;
 use super::types::for_conditions;
-use super::units;
 use crate::analysis::budget::Budget;
 use crate::analysis::probe::Probe;
 use crate::limits::{
@@ -88,7 +87,6 @@ pub(crate) async fn for_dry_run(
             None => warnings.push(format!("the tenant's kept spans have {sentence}")),
         }
     }
-    warnings.extend(units::for_conditions(conditions));
     warnings.sort();
     warnings.dedup();
     warnings

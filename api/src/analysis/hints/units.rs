@@ -6,11 +6,11 @@ use spandrel_model::query::{Field, Statement, Value};
 use super::tree::filters;
 use crate::limits::MAX_UNITLESS_NANOS;
 
-pub(in crate::analysis) fn for_query(query: &Statement) -> Option<String> {
+pub(crate) fn for_query(query: &Statement) -> Option<String> {
     for_conditions(&filters(query))
 }
 
-pub(super) fn for_conditions(conditions: &[Predicate]) -> Option<String> {
+pub(crate) fn for_conditions(conditions: &[Predicate]) -> Option<String> {
     let sentence = "a duration without a unit means nanoseconds; for milliseconds, write it as in `duration > 500ms`";
     let mut tests = conditions.iter().flat_map(Predicate::tests);
     tests.any(lacks_unit).then(|| sentence.to_owned())

@@ -51,6 +51,16 @@ pub fn format_instant(at: UnixNanos) -> String {
     }
 }
 
+/// Whether a text has a duration in nanoseconds or microseconds. The tree of a query does not keep units.
+pub(crate) fn has_short_duration(text: &str) -> bool {
+    let mut after_digits = text.split(|letter: char| letter.is_ascii_digit()).skip(1);
+    after_digits.any(|rest| {
+        ["ns", "us", "µs", "μs"]
+            .iter()
+            .any(|unit| rest.starts_with(unit))
+    })
+}
+
 /// A human-readable time with a precision of one second.
 #[must_use]
 pub fn format_second(at: UnixNanos) -> String {

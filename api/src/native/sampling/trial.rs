@@ -10,10 +10,11 @@ use spandrel_model::policy::dry_run::{Changed, DryRunAnswer, DryRunRequest, DryR
 use spandrel_model::predicate::Predicate;
 
 use crate::analysis::hints::policy::{conditions, for_dry_run};
+use crate::analysis::hints::units;
 use crate::dto::{
     ChangedTraces, DryRunResponse, DryRunWindow, KeptVolume, LostOperation, TriedPolicy,
 };
-use crate::input::time::{Instant, nanos_to_ms, now};
+use crate::input::time::{Instant, has_short_duration, nanos_to_ms, now};
 use crate::limits::{MIN_DISK_SAMPLE_SPANS, POLICY_HINT_NANOS};
 use crate::server::ports::Ports;
 use crate::wire::proto;
@@ -57,7 +58,10 @@ impl Trial {
         let answer = ports.dry_runs.run(self.request.clone(), progress).await?;
         let (tenant, to) = (&self.request.tenant, now());
         let from = answer.receipt.from.min(to.minus(POLICY_HINT_NANOS));
-        let warnings = for_dry_run(&*ports.query, tenant, &self.conditions, (from, to)).await;
+        let mut warnings = for_dry_run(&*ports.query, tenant, &self.conditions, (from, to)).await;
+        if !has_short_duration(&self.request.yaml) {
+            warnings.extend(units::for_conditions(&self.conditions));
+        }
         Ok(self.response(answer, warnings))
     }
 
