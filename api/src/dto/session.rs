@@ -17,7 +17,8 @@ pub struct SessionResponse {
     pub tenant: Option<String>,
     /// The tenants that the sender may read, sorted.
     pub tenants: Vec<String>,
-    /// One of `tenants` of which this node has seen traces, preferably `tenant`; null if it knows none.
+    /// One of `tenants` of which this node has seen traces, preferably `tenant`; null if it knows none. If the header
+    /// names a tenant, it is no other.
     pub tenant_with_traces: Option<String>,
     /// Whether the sender may read all tenants, and with them the policy and the state of the cluster.
     pub all_tenants: bool,

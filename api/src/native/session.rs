@@ -26,7 +26,10 @@ pub(super) async fn session(
     };
     let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &headers).ok();
     let usual = tenant.iter().filter(|tenant| tenants.contains(tenant));
-    let preferred: Vec<TenantId> = usual.chain(&tenants).cloned().collect();
+    // A proxy that sets the header does so for all requests, so a page cannot choose another tenant.
+    let is_named = tenant.is_some() && headers.contains_key(tenant::TENANT_HEADER);
+    let others = tenants.iter().filter(|_| !is_named);
+    let preferred: Vec<TenantId> = usual.chain(others).cloned().collect();
     let with_traces = native.ports.tenants.first_with_traces(&preferred);
     let user = permit.user.map(|user| user.name);
     let token = Some(permit.author.token).filter(|name| !name.is_empty() && user.is_none());

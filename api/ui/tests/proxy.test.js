@@ -191,6 +191,13 @@ describe("two teams behind nginx", { skip }, () => {
       await page.getByRole("heading", { name: "There is no tenant “shpo”" }).waitFor();
     }));
 
+  // The page chose a tenant with traces, and then the header made all its requests fail.
+  test("a tenant in the header is not left for one with traces", async () => {
+    const headers = { "x-spandrel-token": proxy.tokens.all, "x-scope-orgid": "default" };
+    const known = await (await fetch(`${stage.programs[0].url}/v1/session`, { headers })).json();
+    assert.deepEqual([known.tenant, known.tenantWithTraces], ["default", null]);
+  });
+
   test("a proxy need not name its path, and the login leads nowhere else", async (t) => {
     const [{ url, directory }] = stage.programs;
     const [port] = await freePorts(1);
