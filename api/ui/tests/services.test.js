@@ -285,7 +285,17 @@ test("groups have a p95, link whole lists, and say what they may lack", () =>
       request("club", 60, { name: "wanted", attributes: { roles: ["a", "c"] } }),
       request("club", 60, { attributes: { roles: ["a", "c", "d"] } }),
       request("club", 60, { traceState: "ot=th:8", attributes: { plan: "free" } }),
-      ...times(40, (at) => request("crowd", 62, { attributes: { user: Math.max(at, 4) } })),
+      ...times(40, (at) =>
+        request("crowd", 62, {
+          attributes: {
+            user: Math.max(at, 4),
+            tags: [`a${Math.max(at, 4)}`, "b"],
+            sql: `${Math.max(at, 4)} ${"x".repeat(600)}`,
+          },
+        }),
+      ),
+      request("club", 60, { name: "large", attributes: { id: 2n ** 60n + 1n } }),
+      request("club", 60, { attributes: { id: 2n ** 60n } }),
     ],
     async (page) => {
       const rows = rowsOf(page, "Groups");
@@ -297,15 +307,24 @@ test("groups have a p95, link whole lists, and say what they may lack", () =>
       assert.equal(await page.locator("#grouped p.soft").count(), 0);
       await page.goto(`/services/club?${during(60, 61)}&groupBy=plan`);
       await caveat.waitFor();
+      await page.goto(`/services/club?${during(60, 61)}&groupBy=id`);
+      assert.deepEqual(await foundBy(rows.getByRole("link", { name: String(2n ** 60n + 1n) })), [
+        "large",
+      ]);
       // A real refusal takes over 10,000 values, and several seconds.
       const refusal = {
         status: 400,
         json: { error: { code: "invalid", message: "too many", limit: "10000 series" } },
       };
-      await page.route(/query\/series/, (route) => route.fulfill(refusal), { times: 1 });
-      await page.goto(`/services/crowd?${during(62, 63)}&groupBy=user`);
-      await page.getByText("only the most frequent").waitFor();
-      assert.match(await rows.first().innerText(), /^4\s+5\s/);
+      for (const key of ["user", "tags", "sql"]) {
+        await page.route(/query\/series/, (route) => route.fulfill(refusal), { times: 1 });
+        await page.goto(`/services/crowd?${during(62, 63)}&groupBy=${key}`);
+        await page.getByText("only the most frequent").waitFor();
+        assert.match(await rows.first().innerText(), /^\D*4\D+5\s/);
+      }
+      await page.route(/query\/series/, (route) => route.fulfill(refusal));
+      await page.reload();
+      await page.getByText("too many values to count").waitFor();
     },
     { expected: /status of 400/ },
   ));

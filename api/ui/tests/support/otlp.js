@@ -85,6 +85,7 @@ function attributes(values = {}) {
 
 function encodeValue(value) {
   if (typeof value === "string") return { stringValue: value };
+  if (typeof value === "bigint") return { intValue: String(value) };
   if (typeof value === "boolean") return { boolValue: value };
   if (Array.isArray(value)) return { arrayValue: { values: value.map(encodeValue) } };
   if (value?.constructor === Object) return { kvlistValue: { values: attributes(value) } };

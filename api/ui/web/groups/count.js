@@ -6,8 +6,10 @@ import { ask, Refusal } from "../lib/api.js";
 /** @typedef {{ q: string, key: string, range: URLSearchParams, signal: AbortSignal }} Question */
 /** @typedef {{ value: unknown, calls: number, errors: number, seconds: Record<string, number> }} Group */
 
-/** If a node refuses to count all values, so many are counted. Their conditions must fit into a query. */
+/** If a node refuses to count all values, up to so many are counted. */
 const BUSIEST = 25;
+/** The conditions on values must fit into a query, beside those of the page. */
+const fits = (/** @type {string} */ text) => new Blob([text]).size <= 4000;
 
 /** @param {Question} question */
 export async function countGroups({ q, key, range, signal }) {
@@ -25,16 +27,21 @@ export async function countGroups({ q, key, range, signal }) {
   };
   let narrowing = "";
   const countAll = () => instant(`${spans}${narrowing} | count_over_time() by (${field}, status)`);
-  const count = () =>
-    countAll().catch(async (error) => {
-      if (!(error instanceof Refusal && error.status === 400 && error.detail.limit)) throw error;
-      const { series } = await instant(
-        `${spans} | count_over_time() by (${field}) | topk(${BUSIEST})`,
-      );
-      const values = series.flatMap(({ labels }) => having(field, Object.values(labels)[0]) ?? []);
-      narrowing = ` | { ${values.join(" || ")} }`;
-      return countAll();
-    });
+  const countBusiest = async () => {
+    const { series } = await instant(
+      `${spans} | count_over_time() by (${field}) | topk(${BUSIEST})`,
+    );
+    series.sort((a, b) => (b.samples.at(0)?.value ?? 0) - (a.samples.at(0)?.value ?? 0));
+    let values = "false";
+    for (const { labels } of series) {
+      const condition = having(field, Object.values(labels)[0]);
+      if (condition && fits(values + condition)) values += ` || (${condition})`;
+    }
+    if (values === "false") giveUp();
+    narrowing = ` | { ${values} }`;
+    return countAll();
+  };
+  const count = () => countAll().catch(atLimit(countBusiest)).catch(atLimit(giveUp));
   // Every span of a process has the attributes of its resource, so only its requests count.
   const carriers = `{ span${field} != nil || (resource${field} != nil && (kind = server || kind = consumer || span:parentID = "0")) }`;
   let spans = q ? `${q} | { ${field} != nil }` : carriers;
@@ -81,22 +88,47 @@ export async function countGroups({ q, key, range, signal }) {
 }
 
 /**
+ * Handles only the refusal of a query that exceeds a limit.
+ * @template Result
+ * @param {() => Result} handle
+ */
+function atLimit(handle) {
+  return (/** @type {unknown} */ error) => {
+    if (error instanceof Refusal && error.status === 400 && error.detail.limit) return handle();
+    throw error;
+  };
+}
+
+/** @returns {never} */
+function giveUp() {
+  throw new Error(
+    "This attribute has too many values to count. Narrow the search or the time range.",
+  );
+}
+
+/**
  * The condition for the value of a label. TraceQL cannot compare whole lists, so it asks for each element, and excludes
  * the further ones of longer lists.
  * @param {string} field
  * @param {unknown} value
  * @param {unknown[][]} [lists] the other labels
- * @returns {string | null} `null` for an empty list, and for maps and bytes, whose label is `nil`
+ * @returns {string | null} `null` if it is too long, for an empty list, and for maps and bytes, whose label is `nil`
  */
 export function having(field, value, lists = []) {
   const isPlain = (/** @type {unknown} */ one) => one !== "nil" && typeof one !== "object";
-  const equals = (/** @type {unknown} */ one) => `${field} = ${JSON.stringify(one)}`;
+  // A label has an integer as text if JavaScript cannot hold it.
+  const equals = (/** @type {unknown} */ one) =>
+    typeof one === "string" &&
+    /^-?[1-9]\d{15,18}$/.test(one) &&
+    BigInt.asIntN(64, BigInt(one)) === BigInt(one)
+      ? `(${field} = "${one}" || ${field} = ${one})`
+      : `${field} = ${JSON.stringify(one)}`;
   const own = [value].flat().filter(isPlain);
   if (own.length === 0) return null;
   const longer = lists.filter((list) => own.every((one) => list.includes(one)));
   const further = new Set(longer.flat().filter((one) => isPlain(one) && !own.includes(one)));
-  return [
-    ...own.map(equals),
-    ...[...further].slice(0, BUSIEST).map((one) => `!(${equals(one)})`),
-  ].join(" && ");
+  const condition = [...own.map(equals), ...[...further].map((one) => `!(${equals(one)})`)].join(
+    " && ",
+  );
+  return fits(condition) ? condition : null;
 }

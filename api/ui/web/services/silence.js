@@ -2,6 +2,7 @@
 
 import { grouped } from "../counts/folds.js";
 import { scoped, selection, serviceText } from "../counts/scopes.js";
+import { HOUR_MS } from "../counts/step.js";
 import { address } from "../lib/address.js";
 import { ask } from "../lib/api.js";
 import { element } from "../lib/dom.js";
@@ -12,7 +13,6 @@ import { spanAddress } from "../lib/span.js";
 /** @typedef {import("../counts/types.js").Statistics} Statistics */
 /** @typedef {{ row: Series, from: number, to: number, calls: number }} Step */
 
-const HOUR_MS = 3_600_000;
 /** So long before its last span shows the usual rate and pauses of a service. A day would include the night. */
 const USUAL_MS = 2 * HOUR_MS;
 /** A service is silent if it has missed so many calls, in a longer pause than any before. */
