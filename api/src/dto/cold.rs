@@ -162,7 +162,7 @@ pub struct NodeStorage {
 /// The work of a query in the cold tier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ColdReads {
-    /// The archives that the query has looked into.
+    /// The archives that the query has looked into, once for each of its searches.
     pub archives: u64,
     /// Its requests to the store. Restored and cached archives need none.
     pub requests: u64,

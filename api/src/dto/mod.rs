@@ -315,7 +315,7 @@ pub struct FoundTrace {
     /// time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_in: Option<Option<FailedSpan>>,
-    /// With `failures=true`: the operation of a request whose root has `graphql` in its name.
+    /// With `failures=true`: the names of its operations of GraphQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graphql_operation: Option<String>,
     /// For each `column`, up to three values that its spans or resources have. It is absent if the spans were not read.

@@ -28,9 +28,9 @@ pub struct DistributionResponse {
     pub slow_ms: f64,
     /// True when the numbers are extrapolated, because some traces were not kept or not read.
     pub is_estimate: bool,
-    /// The stored traces on which the numbers rest.
+    /// The number of traces on which the total rests, as (Σw)² / Σw² of their weights.
     #[serde(default)]
-    pub examined: u64,
+    pub effective_traces: u64,
     /// The share of the stored traces that was read, if a sample stands for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_share: Option<f64>,
@@ -60,6 +60,9 @@ pub struct DifferencesResponse {
     /// The selected traces that the shares describe: those whose root operation was also read among the others.
     #[serde(default)]
     pub compared: u64,
+    /// The number of compared traces on the smaller side, as (Σw)² / Σw² of their weights.
+    #[serde(default)]
+    pub effective_traces: u64,
     /// The root operations with the most selected traces.
     #[serde(default)]
     pub operations: Vec<SelectedOperation>,

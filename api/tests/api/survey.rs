@@ -67,6 +67,23 @@ async fn linked_traces_have_no_weight() {
     assert_eq!(json!(figures), json!([20, 30.0, true]));
 }
 
+/// Failed traces are all kept, and made an estimate from two others look certain.
+#[tokio::test]
+async fn a_few_heavy_traces_count_as_few() {
+    let failed = (0..40).map(|number| stored(number, 1_000, 30).failed());
+    let others = (40..82).map(|number| {
+        let mut one = stored(number, 2_000, 30);
+        one.found.probability = if number < 80 { 1.0 } else { 0.01 };
+        one
+    });
+    let node = node(failed.chain(others).collect()).await;
+    // These are 280² / 20,080 and 240² / 20,040.
+    let counted = ask(&node, "traces/distribution", "").await;
+    assert_eq!(counted["effectiveTraces"], 4);
+    let differences = ask(&node, "traces/differences", "selected=failed").await;
+    assert_eq!(differences["effectiveTraces"], 3);
+}
+
 #[tokio::test]
 async fn the_version_that_fails_is_the_first_difference() {
     let node = node(incident()).await;

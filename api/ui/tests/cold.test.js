@@ -36,7 +36,7 @@ test("the pages show the cold tier, the answers that come from it, and its failu
     await page.goto(`/trace/${TRACE}`);
     await page.getByText("Read from the archives of the cold tier.").waitFor();
     await page.goto("/");
-    await page.getByText(/no more results\. Read 1 archive of the cold tier\./).waitFor();
+    await page.getByText(/no more results\. Read from the cold tier\./).waitFor();
 
     const store = join(node.directory, "data/cold/store");
     renameSync(store, `${store}.away`);

@@ -6,11 +6,12 @@ use spandrel_model::otlp::{RawValue, visit_attributes, visit_resource_attributes
 use spandrel_model::template::shortened;
 
 use super::failure::first_failure;
-use super::outliers;
+use super::outliers::graphql_spans;
 use super::trace_reader::TraceReader;
 use crate::analysis::budget::Budget;
+use crate::analysis::probe::Probe;
 use crate::dto::FoundTrace;
-use crate::limits::MAX_FAILURES_READ;
+use crate::limits::{HINT_TIMEOUT_MS, MAX_FAILURES_READ};
 
 /// The values of one key that fit into a cell.
 const MOST_VALUES: usize = 3;
@@ -24,15 +25,14 @@ pub(crate) async fn add_columns(
     budget: Budget,
 ) {
     let has_failed = |trace: &FoundTrace| with_failures && trace.status == "error";
-    let may_have_graphql = outliers::may_have_graphql(reader.query, reader.tenant);
-    let is_graphql = |trace: &FoundTrace| with_failures && may_have_graphql(&trace.root_operation);
+    let with_graphql = with_failures && has_graphql(&reader, traces, budget).await == Some(true);
     traces
         .iter_mut()
         .for_each(|trace| trace.failed_in = with_failures.then_some(None));
     let mut chosen = Vec::from_iter(
         traces
             .iter_mut()
-            .filter(|it| !keys.is_empty() || has_failed(it) || is_graphql(it)),
+            .filter(|it| !keys.is_empty() || has_failed(it) || with_graphql),
     );
     chosen.sort_by_key(|trace| !has_failed(trace));
     chosen.truncate(MAX_FAILURES_READ);
@@ -51,12 +51,28 @@ pub(crate) async fn add_columns(
         if let Some(trace) = chosen.get_mut(number) {
             let operations = columns
                 .pop()
-                .filter(|names| is_graphql(trace) && !names.is_empty());
+                .filter(|names| with_failures && !names.is_empty());
             trace.graphql_operation = operations.map(|names| names.join(", "));
             trace.failed_in = failure.or(trace.failed_in.take());
             trace.columns = columns;
         }
     }
+}
+
+/// Whether the tenant has requests to GraphQL from the time of these traces. Their roots may have any name.
+async fn has_graphql(
+    reader: &TraceReader<'_>,
+    traces: &[FoundTrace],
+    budget: Budget,
+) -> Option<bool> {
+    let starts = traces.iter().map(|trace| trace.start_time.0);
+    let range = (starts.clone().min()?, starts.max()?.plus(1));
+    let budget = Budget::new(HINT_TIMEOUT_MS.min(budget.half().left_ms()));
+    let probe = Probe {
+        include_dropped: traces.iter().all(|trace| trace.state == "dropped"),
+        ..Probe::new(reader.query, reader.tenant, range, budget)
+    };
+    probe.finds(graphql_spans()).await
 }
 
 /// The distinct values of each key.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use spandrel_model::error::PortError;
 use spandrel_model::survey::{GridCell, Selector, SurveyAnswer, SurveyRequest, row_bound};
 
-use super::sample::rounded;
+use super::sample::{Sample, rounded};
 use super::surveyor::Surveyor;
 use crate::analysis::budget::Budget;
 use crate::analysis::search::NO_NODE;
@@ -23,7 +23,7 @@ pub(crate) async fn distribution(
     let request = SurveyRequest {
         columns,
         examined: usual.examined.filter(|_| may_sample),
-        sample: surveyor.shared.map(|_| Selector::Failed),
+        sample: Some(Selector::Failed),
         ..usual
     };
     let mut answer = surveyor.survey(request, budget).await?;
@@ -31,9 +31,11 @@ pub(crate) async fn distribution(
         let reason = "these traces are too many to count exactly: ask for a shorter range, or remove `with(sample=false)`";
         answer.receipt.add_reasons(NO_NODE, [reason.to_owned()]);
     }
-    let response = response(&answer);
+    let mut response = response(&answer);
+    let sample = Sample::from(answer);
+    response.effective_traces = rounded(sample.effective_traces);
     if let Some(shared) = surveyor.shared {
-        shared.put(surveyor.request, &Arc::new(answer.into()));
+        shared.put(surveyor.request, &Arc::new(sample));
     }
     Ok(response)
 }
@@ -62,9 +64,7 @@ fn response(SurveyAnswer { survey, receipt }: &SurveyAnswer) -> DistributionResp
         failed: rounded(cells.iter().map(|cell| cell.failed).sum()),
         slow_ms: nanos_to_ms(survey.durations.slow_nanos()),
         is_estimate: survey.is_weighted || survey.is_approximate,
-        examined: rounded(
-            survey.outcomes.iter().map(|one| one.traces).sum::<f64>() - survey.unexamined,
-        ),
+        effective_traces: 0,
         read_share: survey.read_share(),
         receipt: receipt.clone().into(),
     }

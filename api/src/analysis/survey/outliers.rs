@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::TraceId;
 use spandrel_model::meaning::GRAPHQL_OPERATION;
 use spandrel_model::ports::Query;
-use spandrel_model::query::{Statement, Value};
+use spandrel_model::predicate::{Check, Test};
+use spandrel_model::query::{Field, Scope, Spansets, Value};
 use spandrel_model::search::{FoundTrace, SearchAnswer, SearchOrder, SearchRequest};
 use spandrel_model::survey::SampledTrace;
 use spandrel_model::template::Template;
-use spandrel_model::traceql::parse;
 
 use super::sample::{Sample, Sampled};
 use super::surveyor::Surveyor;
 use crate::analysis::budget::{Budget, in_time};
+use crate::analysis::probe::Probe;
 
 const SLOW_SHARE: f64 = 0.05;
 /// The names of requests to GraphQL are read in up to so many parts of the range, which have similar traffic.
@@ -24,29 +25,24 @@ const MOST_PARTS: usize = 10;
 /// The newest requests of a part that stand for all of it.
 const PART_REQUESTS: usize = 200;
 
-/// The service and the name of a root, and its operation of GraphQL.
+/// The service and the name of a root, and its operation of GraphQL, which is empty for requests without one.
 type Key = (String, Template, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Outliers {
-    /// The least duration of a slow trace, in nanoseconds. A key without a name stands for all traces of its root.
+    /// The least duration of a slow trace, in nanoseconds. A key with `None` stands for all traces of its root.
     thresholds: BTreeMap<Key, Option<u64>>,
     /// The operations of GraphQL of the traces that are being judged.
     names: BTreeMap<TraceId, String>,
 }
 
-/// Tells the names of roots below which it is worth looking for GraphQL. Not every server has that word in its route, or
-/// any route.
-pub(super) fn may_have_graphql(
-    query: &dyn Query,
-    tenant: &TenantId,
-) -> impl Fn(&str) -> bool + use<> {
-    let is_used = query.knows_key(tenant, GRAPHQL_OPERATION);
-    move |name| {
-        is_used
-            || name.trim_end_matches([' ', '/']).ends_with("POST")
-            || name.to_ascii_lowercase().contains("graphql")
-    }
+/// The spans that name an operation of GraphQL. The index answers at once for a tenant without any.
+pub(super) fn graphql_spans() -> Spansets {
+    Test::Field(
+        Field::Attribute(Scope::Span, GRAPHQL_OPERATION.to_owned()),
+        Check::Present,
+    )
+    .into()
 }
 
 impl Outliers {
@@ -57,34 +53,23 @@ impl Outliers {
         budget: Budget,
     ) -> Result<Self, PortError> {
         let mut it = Self::default();
-        let is_graphql = may_have_graphql(surveyor.query, &surveyor.request.tenant);
-        let all = std::mem::take(&mut sample.traces).into_iter();
-        let (mut requests, others): (Vec<_>, _) = all.partition(|one| is_graphql(&one.root[1]));
-        sample.traces = others;
-        requests.sort_by_key(|one| one.found.start);
-        let size = requests.len().div_ceil(MOST_PARTS).max(PART_REQUESTS / 2);
-        let mut request = SearchRequest {
-            limit: PART_REQUESTS,
-            order: SearchOrder::Newest,
-            cursor: None,
-            ..surveyor.request.clone()
+        let SearchRequest {
+            tenant,
+            filter,
+            include_dropped,
+            ..
+        } = surveyor.request;
+        let probe = Probe {
+            include_dropped: *include_dropped,
+            ..Probe::new(
+                surveyor.query,
+                tenant,
+                (filter.from, filter.to),
+                budget.half(),
+            )
         };
-        while let Some(first) = requests
-            .get(requests.len().saturating_sub(size))
-            .map(|one| one.found.start)
-        {
-            let part = requests.split_off(requests.partition_point(|one| one.found.start < first));
-            request.filter.from = if requests.is_empty() {
-                surveyor.request.filter.from
-            } else {
-                first
-            };
-            let named = it
-                .read_names(surveyor.query, request.clone(), budget)
-                .await?;
-            sample.traces.extend(it.replaced(part, &named));
-            sample.receipt.add(named.receipt);
-            request.filter.to = first;
+        if probe.finds(graphql_spans()).await != Some(false) {
+            it.name_sample(surveyor, sample, budget).await?;
         }
         let mut operations = BTreeMap::<_, Vec<_>>::new();
         for Sampled { root, found, .. } in &sample.traces {
@@ -107,6 +92,58 @@ impl Outliers {
         Ok(it)
     }
 
+    /// Makes the sample one whose operations of GraphQL are all known.
+    async fn name_sample(
+        &mut self,
+        surveyor: &Surveyor<'_>,
+        sample: &mut Sample,
+        budget: Budget,
+    ) -> Result<(), PortError> {
+        let mut rest = std::mem::take(&mut sample.traces);
+        rest.sort_by_key(|one| one.found.start);
+        let size = rest.len().div_ceil(MOST_PARTS).max(PART_REQUESTS / 2);
+        let mut request = SearchRequest {
+            limit: PART_REQUESTS,
+            order: SearchOrder::Newest,
+            cursor: None,
+            spans_per_set: 0,
+            ..surveyor.request.clone()
+        };
+        let weighted = |traces: &[FoundTrace]| {
+            Vec::from_iter(
+                traces
+                    .iter()
+                    .filter_map(|one| sampled(one, surveyor.request.include_dropped)),
+            )
+        };
+        while let Some(first) = rest.get(rest.len().saturating_sub(size)) {
+            let first = first.found.start;
+            let part = rest.split_off(rest.partition_point(|one| one.found.start < first));
+            request.filter.from = if rest.is_empty() {
+                surveyor.request.filter.from
+            } else {
+                first
+            };
+            let named = self
+                .read_names(surveyor.query, request.clone(), budget)
+                .await?;
+            let mut newest = None;
+            if named.next.is_some() && !named.traces.is_empty() {
+                request.timeout_ms = budget.left_ms();
+                let all =
+                    in_time(request.timeout_ms, surveyor.query.search(request.clone())).await?;
+                sample.receipt.add(all.receipt);
+                newest = Some(weighted(&all.traces));
+            }
+            sample
+                .traces
+                .extend(self.replaced(part, weighted(&named.traces), newest));
+            sample.receipt.add(named.receipt);
+            request.filter.to = first;
+        }
+        Ok(())
+    }
+
     /// `None` if no operation has slow traces.
     pub(super) fn least_nanos(&self) -> Option<u64> {
         self.thresholds.values().flatten().copied().min()
@@ -120,7 +157,8 @@ impl Outliers {
         answer: &mut SearchAnswer,
         budget: Budget,
     ) -> Result<(), PortError> {
-        if !answer.traces.is_empty() && self.thresholds.keys().any(|(.., name)| name.is_some()) {
+        let mut names = self.thresholds.keys().flat_map(|key| &key.2);
+        if !answer.traces.is_empty() && names.any(|name| !name.is_empty()) {
             self.names.clear();
             // A narrower search from the same cursor gets at least as far.
             answer.receipt.add(
@@ -139,21 +177,15 @@ impl Outliers {
         Ok(())
     }
 
-    /// The key of a trace's operation of GraphQL, if it has one, and that of its root.
-    fn keys(&self, [service, name]: [&str; 2], id: TraceId) -> impl Iterator<Item = Key> {
-        let names = self
-            .names
-            .get(&id)
-            .cloned()
-            .map(Some)
-            .into_iter()
-            .chain([None]);
-        names.map(|own| (service.to_owned(), Template::of(name), own))
+    /// The key of a trace's operation of GraphQL, and that of its whole root.
+    fn keys(&self, [service, name]: [&str; 2], id: TraceId) -> [Key; 2] {
+        let own = self.names.get(&id).cloned().unwrap_or_default();
+        [Some(own), None].map(|own| (service.to_owned(), Template::of(name), own))
     }
 
     /// An operation that the sample lacks is judged by its root. The roots beyond the bound of a survey share one threshold.
     fn is_slow(&self, root: [&str; 2], id: TraceId, nanos: u64) -> bool {
-        let mut keys = self.keys(root, id).chain([Key::default()]);
+        let mut keys = self.keys(root, id).into_iter().chain([Key::default()]);
         keys.find_map(|key| self.thresholds.get(&key))
             .is_some_and(|least| least.is_some_and(|least| nanos >= least))
     }
@@ -164,52 +196,45 @@ impl Outliers {
         mut request: SearchRequest,
         budget: Budget,
     ) -> Result<SearchAnswer, PortError> {
-        let Ok(Statement::Search(named)) = parse(&format!("{{ span.{GRAPHQL_OPERATION} != nil }}"))
-        else {
-            return Err(PortError::internal("the query for GraphQL is invalid"));
-        };
-        request.filter.query = named.in_traces_with([request.filter.query]);
+        request.filter.query = graphql_spans().in_traces_with([request.filter.query]);
         (request.spans_per_set, request.timeout_ms) = (1, budget.left_ms());
-        let tenant = request.tenant.clone();
         let answer = in_time(request.timeout_ms, query.search(request)).await?;
-        let is_graphql = may_have_graphql(query, &tenant);
-        let requests = answer
-            .traces
-            .iter()
-            .filter(|one| is_graphql(&one.root_operation));
-        self.names
-            .extend(requests.filter_map(|one| Some((one.trace_id, name_of(one)?))));
+        self.names.extend(
+            answer
+                .traces
+                .iter()
+                .filter_map(|one| Some((one.trace_id, name_of(one)?))),
+        );
         Ok(answer)
     }
 
-    /// The sample of a part of the range. Only its newest requests have known names, so they stand for the older ones.
-    fn replaced(&self, all: Vec<Sampled>, named: &SearchAnswer) -> Vec<Sampled> {
-        let has_name = |id| self.names.contains_key(&id);
-        let known = named
-            .traces
-            .iter()
-            .filter(|one| one.probability > 0.0 && has_name(one.trace_id));
-        let known = Vec::from_iter(known.map(sampled));
-        let (mut part, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| {
-            has_name(one.found.trace_id) || known.iter().any(|it| it.root == one.root)
-        });
+    /// The sample of a part of the range. If `named` has only its newest requests with names, `newest` has those of any
+    /// kind, and both stand for the older requests of their roots.
+    fn replaced(
+        &self,
+        all: Vec<Sampled>,
+        mut named: Vec<Sampled>,
+        newest: Option<Vec<Sampled>>,
+    ) -> Vec<Sampled> {
+        let has_name = |one: &Sampled| self.names.contains_key(&one.found.trace_id);
+        named.retain(has_name);
+        let is_graphql =
+            |one: &Sampled| has_name(one) || named.iter().any(|it| it.root == one.root);
+        let (mut part, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_graphql);
         let total = |part: &[Sampled]| part.iter().map(|one| one.found.sent).sum::<f64>();
-        let (before, since) = (
-            total(&part),
-            named
-                .next
-                .and(named.traces.last())
-                .map(|oldest| oldest.start),
-        );
-        part.retain(|one| Some(one.found.start) > since && !has_name(one.found.trace_id));
-        part.extend(known);
-        let factor = if since.is_some() && before > 0.0 {
-            before / total(&part)
-        } else {
-            1.0
-        };
-        for Sampled { found, .. } in &mut part {
-            (found.sent, found.stored) = (found.sent * factor, found.stored * factor);
+        let before = total(&part);
+        if let Some(newest) = &newest {
+            let [from, to] = [&named, newest].map(|all| all.last().map(|one| one.found.start));
+            part.retain(|one| from < Some(one.found.start) && Some(one.found.start) < to);
+            part.extend(newest.iter().filter(|one| is_graphql(one)).cloned());
+        }
+        part.retain(|one| !has_name(one));
+        part.extend(named);
+        if newest.is_some() && before > 0.0 {
+            let factor = before / total(&part);
+            for Sampled { found, .. } in &mut part {
+                (found.sent, found.stored) = (found.sent * factor, found.stored * factor);
+            }
         }
         [part, others].concat()
     }
@@ -239,7 +264,8 @@ fn name_of(trace: &FoundTrace) -> Option<String> {
     })
 }
 
-fn sampled(trace: &FoundTrace) -> Sampled {
+/// `None` for a linked trace, which stands for no received ones. Beside dropped traces, each stands for itself.
+fn sampled(trace: &FoundTrace, with_dropped: bool) -> Option<Sampled> {
     let FoundTrace {
         trace_id,
         start,
@@ -249,7 +275,8 @@ fn sampled(trace: &FoundTrace) -> Sampled {
         probability,
         ..
     } = *trace;
-    Sampled {
+    let probability = if with_dropped { 1.0 } else { probability };
+    (probability > 0.0).then(|| Sampled {
         found: SampledTrace {
             trace_id,
             start,
@@ -265,5 +292,5 @@ fn sampled(trace: &FoundTrace) -> Sampled {
         ]
         .map(Arc::from),
         is_selected: false,
-    }
+    })
 }

@@ -22,14 +22,19 @@ pub(crate) struct Sample {
     pub(super) is_approximate: bool,
     /// The least duration of the slowest 5 percent of all traces, in nanoseconds.
     pub(super) slow_nanos: u64,
+    /// The number of traces of equal weight that would tell as much as the examined ones.
+    pub(super) effective_traces: f64,
     pub(super) receipt: Receipt,
 }
 
 impl From<SurveyAnswer> for Sample {
     fn from(SurveyAnswer { survey, receipt }: SurveyAnswer) -> Self {
-        let mut traces = Vec::new();
+        let (mut traces, mut total, mut squares) = (Vec::new(), 0.0, 0.0);
         for one in survey.sample.into_roots() {
             for (stratum, is_selected) in one.strata.iter().zip([false, true]) {
+                let pairs = stratum.traces.iter().zip(stratum.weighted());
+                squares += pairs.map(|(own, all)| own.sent * all.sent).sum::<f64>();
+                total += stratum.sent;
                 traces.extend(stratum.weighted().map(|found| Sampled {
                     found,
                     root: one.root.clone(),
@@ -41,6 +46,7 @@ impl From<SurveyAnswer> for Sample {
             traces,
             is_approximate: survey.is_approximate,
             slow_nanos: survey.durations.slow_nanos(),
+            effective_traces: total * total / squares.max(1.0),
             receipt,
         }
     }

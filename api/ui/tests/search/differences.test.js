@@ -31,7 +31,7 @@ test("what failed traces have in common is one click away", () =>
 
 test("estimates read as such, and a few traces give none", () =>
   stage.withPage(async (page) => {
-    const estimate = { traces: 9180, failed: 9157, isEstimate: true, examined: 30 };
+    const estimate = { traces: 9180, failed: 9157, isEstimate: true, effectiveTraces: 30 };
     await page.route(/traces\/(distribution|differences)/, async (route) => {
       const json = await (await route.fetch()).json();
       await route.fulfill({ json: { ...json, ...estimate, failuresAreExact: false } });
@@ -40,9 +40,9 @@ test("estimates read as such, and a few traces give none", () =>
     await page.getByRole("heading", { name: "about 9,200 failed of about 9,200 traces" }).waitFor();
     await page.getByRole("img", { name: "about 9,200 failed" }).waitFor();
     await page.getByText("estimated from").waitFor();
-    estimate.examined = 29;
+    estimate.effectiveTraces = 29;
     await page.reload();
-    await page.getByText("Only 29 traces were kept, too few to estimate all").waitFor();
+    await page.getByText("Too few traces were sampled to estimate their number").waitFor();
     await page.getByRole("list", { name: "Failures" }).waitFor();
     assert.doesNotMatch(await page.locator("#overview").ariaSnapshot(), /about|≈|9,\d{3}/);
   }));

@@ -117,3 +117,32 @@ test("an old request to GraphQL is slow for its own operation", () =>
     await page.goto("/?groupBy=field");
     await page.getByRole("row", { name: /^inbox 1 / }).waitFor();
   }));
+
+// Requests without a name had the threshold of a slow operation beside them.
+test("a request to GraphQL without a name is slow among its like", () =>
+  stage.withPage(async (page) => {
+    for (const total of [200, 5000]) {
+      const spans = requests(total, (at) => ({
+        service: `graph${total}`,
+        name: "POST /api",
+        startMs: START_MS + at,
+        durationMs: at % 2 ? 500 : at === 50 ? 300 : 10,
+        attributes: at % 2 ? { "graphql.operation.name": "Report" } : {},
+      }));
+      await stage.send(spans);
+      await page.goto(`/?service=graph${total}&selected=outliers`);
+      assert.deepEqual(await listed(page, 1), [spans[50].traceId]);
+    }
+  }));
+
+// The doubt about a node of 0.2 took the place of this sentence.
+test("an empty result says so beside a doubt", () =>
+  stage.withPage(async (page) => {
+    await page.route(/traces\/search/, async (route) => {
+      const json = await (await route.fetch()).json();
+      json.receipt.mayLackDrops = true;
+      await route.fulfill({ json });
+    });
+    await page.goto("/?service=nobody");
+    await page.getByText(/No traces match.*runs 0\.2/).waitFor();
+  }));

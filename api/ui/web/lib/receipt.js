@@ -1,6 +1,6 @@
 // Sentences about the parts that are missing from a response, and those that come from archives.
 
-import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
+import { dayOf, timeOfDay, ZONE } from "./format.js";
 
 const STORE_UNCHECKED =
   "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
@@ -45,5 +45,5 @@ export function missing(receipt) {
  * @returns {string} a sentence with a leading space; empty when no archive was read
  */
 export function fromArchives({ cold }) {
-  return cold?.archives ? ` Read ${counted(cold.archives, "archive")} of the cold tier.` : "";
+  return cold?.archives ? " Read from the cold tier." : "";
 }

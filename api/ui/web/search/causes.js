@@ -13,7 +13,7 @@ import {
 } from "../lib/format.js";
 import { operationPage, placeLinks, serviceLink } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
-import { finding, folding, totals } from "./findings.js";
+import { ENOUGH_TRACES, finding, folding, totals } from "./findings.js";
 
 /** @typedef {import("./types.js").Narrow} Narrow */
 /** @typedef {import("../lib/dom.js").Child} Child */
@@ -25,13 +25,17 @@ const LOOP_ENTRIES = 1;
 /**
  * @param {import("./types.js").Differences} answer
  * @param {import("../lib/types.js").Distribution} distribution
+ * @param {string} selected
  * @param {Narrow} narrow
  */
-export function drawCauses(answer, distribution, narrow) {
-  const { isEstimate } = distribution;
+export function drawCauses(answer, distribution, selected, narrow) {
+  // Outliers are counted in the sample, and not by the nodes.
+  const isEstimate = distribution.isEstimate || (selected === "outliers" && answer.isEstimate);
   const areFew = Boolean(totals(distribution).tooFew);
   const isExact = answer.failuresAreExact;
-  const failures = answer.failures.map((group) => failure(group, isExact, areFew, narrow));
+  // Policies often keep all failed traces beside a few others.
+  const areRare = areFew && answer.selected.read < ENOUGH_TRACES;
+  const failures = answer.failures.map((group) => failure(group, isExact, areRare, narrow));
   const loops = answer.repeats.map((call) => loop(call, narrow));
   // The further operations may include traces of the named ones.
   const hasFurther = answer.operations.some(({ service }) => !service);
@@ -47,7 +51,7 @@ export function drawCauses(answer, distribution, narrow) {
   const shownFailures = Math.min(failures.length, ENTRIES - shownLoops);
   const estimated = areFew ? "traces" : `about ${about(rootless)} traces`;
   const unrooted = isEstimate ? estimated : counted(rootless, "trace");
-  const sample = `${areFew ? "found in" : "estimated from"} ${counted(answer.selected.read, "trace")}`;
+  const sample = `${areRare ? "found in" : "estimated from"} ${counted(answer.selected.read, "trace")}`;
   fill(
     byId("causes"),
     part("Failures", isExact ? "" : sample, failures, shownFailures),

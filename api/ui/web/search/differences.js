@@ -4,7 +4,7 @@ import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { count, counted, duration, percent, valueText } from "../lib/format.js";
 import { serviceLink } from "../lib/links.js";
 import { missing } from "../lib/receipt.js";
-import { finding, folding, totals } from "./findings.js";
+import { ENOUGH_TRACES, finding, folding, totals } from "./findings.js";
 
 /** @typedef {import("./types.js").Difference} Difference */
 /** @typedef {import("./types.js").Differences} Differences */
@@ -13,7 +13,7 @@ import { finding, folding, totals } from "./findings.js";
 /** The bars are short, so that statements and addresses have room. */
 const BAR_PIXELS = 24;
 /** With fewer traces on a side nothing is shown, and with fewer than the second number only stark differences are. */
-const [LEAST_TRACES, ENOUGH_TRACES] = [3, 10];
+const [LEAST_TRACES, FEW_TRACES] = [3, 10];
 
 /** @type {[string, string][]} */
 const CHOICES = [
@@ -62,7 +62,7 @@ export function drawDifferences(answer, choice, narrow, group) {
   const fewest = Math.min(answer.selected.read, answer.others.read);
   if (answer.attributes.length === 0 || fewest < LEAST_TRACES) {
     const none =
-      fewest < ENOUGH_TRACES
+      (answer.effectiveTraces ?? 0) < ENOUGH_TRACES
         ? "There are too few traces to compare. Try a longer time range, or “Dropped traces too”."
         : "No attribute sets these traces apart from the others.";
     fill(
@@ -73,7 +73,7 @@ export function drawDifferences(answer, choice, narrow, group) {
     );
     return;
   }
-  if (fewest < ENOUGH_TRACES) note.append(" These are few, so a difference may be chance.");
+  if (fewest < FEW_TRACES) note.append(" These are few, so a difference may be chance.");
   const number = element("span", { class: "soft" }, counted(answer.attributes.length, "value"));
   const head = element(
     "tr",

@@ -3,20 +3,20 @@
 import { element } from "../lib/dom.js";
 import { about, count, counted } from "../lib/format.js";
 
-/** An estimate from fewer traces is not shown. */
-const LEAST_EXAMINED = 30;
+/** Fewer traces give no estimate, and rule out no difference. */
+export const ENOUGH_TRACES = 30;
 
 /**
  * The numbers of all and of failed traces as texts. `tooFew` is the sentence that must replace them, if any.
  * @param {import("../lib/types.js").Distribution} distribution
  */
-export function totals({ traces, failed, isEstimate, examined = Infinity, readShare }) {
+export function totals({ traces, failed, isEstimate, effectiveTraces = Infinity, readShare }) {
   if (!isEstimate) return { total: counted(traces, "trace"), failures: count(failed) };
-  const basis = `${counted(examined, "trace")} ${examined === 1 ? "was" : "were"} ${readShare ? "examined" : "kept"}`;
+  const tooFew = `Too few traces were ${readShare ? "examined" : "sampled"} to estimate their number`;
   return {
     total: `about ${about(traces)} traces`,
     failures: `about ${about(failed)}`,
-    tooFew: examined < LEAST_EXAMINED ? `Only ${basis}, too few to estimate all` : null,
+    tooFew: effectiveTraces < ENOUGH_TRACES ? tooFew : null,
   };
 }
 

@@ -98,7 +98,10 @@ function show(answer, { isFirst, hasSpans }, what) {
     answer.traces.length === 0
       ? "No traces in the last minute."
       : `${what} The list pauses while you point at it.`;
-  fill(byId("receipt"), missing(answer.receipt) ?? text);
+  fill(
+    byId("receipt"),
+    `${answer.receipt.complete ? text : ""} ${missing(answer.receipt) ?? ""}`.trim(),
+  );
 }
 
 /**

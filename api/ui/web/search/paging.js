@@ -67,9 +67,7 @@ function joined(found, page) {
       ...earlier,
       complete: earlier.complete && later.complete,
       missing: [...earlier.missing, ...later.missing],
-      cold: later.cold
-        ? { ...later.cold, archives: (earlier.cold?.archives ?? 0) + later.cold.archives }
-        : earlier.cold,
+      cold: later.cold ?? earlier.cold,
     },
   };
 }

@@ -148,7 +148,7 @@ export class Traces {
       this.page.query.selected = next ?? selected;
       this.page.replace(q, baseline ?? (own || null));
     };
-    drawCauses(answer, distribution, narrow);
+    drawCauses(answer, distribution, selected, narrow);
     // All traces with a value are of interest if it makes them slow, and not only the slowest of them.
     drawDifferences(
       answer,
@@ -231,7 +231,12 @@ export class Traces {
     const sample = isSample
       ? " Sampling has kept only some traces, so the counts are estimates."
       : "";
-    fill(byId("receipt"), prose(lacking ?? end), sample, fromArchives(answer.receipt));
+    fill(
+      byId("receipt"),
+      prose(`${answer.receipt.complete ? end : ""} ${lacking ?? ""}`.trim()),
+      sample,
+      fromArchives(answer.receipt),
+    );
     if (isEmpty && Object.keys(scope()).length > 0)
       byId("receipt").append(" ", scopeButton("Search all environments and namespaces"));
     if (isEmpty && !this.page.query.hasDropped) {
@@ -283,7 +288,8 @@ export class Traces {
       const answer = await ask(address("/v1/traces/search", first), { signal });
       if (answer.traces.length > 0) break;
       this.page.changes.prepare(null);
-      if (!missing(answer.receipt)) await (await import("./start.js")).drawStart();
+      if (answer.receipt.complete && !answer.receipt.storeUnchecked)
+        await (await import("./start.js")).drawStart();
       hasWaited = true;
       await pause(FIRST_TRACE_PAUSE_MS, signal);
       await (await import("./live.js")).untilVisible(signal);

@@ -31,6 +31,7 @@ use self::narrowing::Narrowing;
 use self::plan::{Plan, Side};
 use self::ranking::ranked;
 use self::repeats::{Repeat, repeated_calls, repeats_of};
+use self::strata::effective_size;
 use self::trace_set::TraceSet;
 use self::value_traces::TracesByValue;
 use super::sample::rounded;
@@ -153,6 +154,9 @@ fn response(
             .filter(|at| plan.traces[*at].side == Some(side))
             .count() as u64,
     });
+    let sizes = compared
+        .each_ref()
+        .map(|side| effective_size(side.iter().copied()));
     let explained = readings.iter().filter(|one| one.failure.is_some()).count();
     let has_all_failures = receipt.complete && plan.exact_failures == Some(explained);
     let is_whole = [selected, others]
@@ -165,6 +169,7 @@ fn response(
         is_estimate: plan.is_approximate || !(is_whole && receipt.complete),
         read: readings.len() as u64,
         compared: rounded(compared[Side::Selected as usize].iter().sum()),
+        effective_traces: rounded(sizes[0].min(sizes[1])),
         operations: plan.roots.most_selected(narrowing, |root| {
             let own = readings
                 .iter()

@@ -10,6 +10,7 @@ use super::super::sample::rounded;
 use super::attributes::{ADDRESS_SEPARATORS, is_symptom};
 use super::excerpt::excerpt;
 use super::narrowing::Narrowing;
+use super::strata::effective_size;
 use super::trace_set::TraceSet;
 use super::value_traces::{Text, TracesByValue};
 use crate::dto::DifferingAttribute;
@@ -46,9 +47,9 @@ pub(super) fn ranked(
     if totals.iter().any(|total| *total <= 0.0) {
         return Vec::new();
     }
-    // Kish's effective sample size: unequal weights tell as much as fewer traces.
-    let sizes =
-        [0, 1].map(|at| totals[at].powi(2) / sides[at].iter().map(|one| one * one).sum::<f64>());
+    let sizes = sides
+        .each_ref()
+        .map(|side| effective_size(side.iter().copied()));
     let compared: TraceSet = (0..sides[0].len())
         .filter(|at| sides.iter().any(|side| side[*at] > 0.0))
         .collect();
@@ -64,7 +65,7 @@ pub(super) fn ranked(
         }
     });
     let (mut found, mut usual): (Vec<_>, Vec<_>) = all.partition(|one| one.is_clear(sizes));
-    // Of three faulty pods, chance may let only one pass the test. Alone it would look like the cause.
+    // Chance may let only one of three faulty pods pass the test. Alone it would look like the cause.
     found.sort_by(|one, other| one.rise().total_cmp(&other.rise()));
     let clear = BTreeMap::from_iter(found.iter().map(|one| (one.attribute_key(), one.rise())));
     found.extend(usual.extract_if(.., |one| {
