@@ -326,7 +326,8 @@ pub const MAX_RECORD_BYTES: usize = 24 << 20;
 pub const MAX_CARRIER_VALUES: usize = 200;
 /// Bytes of all those values.
 pub const MAX_CARRIER_BYTES: usize = 4 << 20;
-/// Attributes of one request that it takes for its sender or its subject. Programs write two or three.
+/// Attributes of one request that it takes for its sender or its subject. Programs write two or three. Its operation of
+/// GraphQL is taken even beyond this.
 pub const MAX_REQUEST_TRAITS: usize = 8;
 /// Causes of its answer.
 pub const MAX_CAUSES: usize = 20;

@@ -81,9 +81,8 @@ impl Measured<'_> {
             // Stored spans are valid. If not, the attributes before the fault are used.
             let _ = visit_attributes(context.message, &mut |key, value| {
                 is_graphql |= is_asked && key == "graphql.operation.type";
-                if (names_sender(key) || is_asked && key == GRAPHQL_OPERATION)
-                    && traits.len() < MAX_REQUEST_TRAITS
-                    && !traits.contains_key(key)
+                let is_sender = traits.len() < MAX_REQUEST_TRAITS && names_sender(key);
+                if (is_sender || is_asked && key == GRAPHQL_OPERATION) && !traits.contains_key(key)
                 {
                     traits.extend(value.text().map(|text| (key.to_owned(), shortened(&text))));
                 }

@@ -93,6 +93,25 @@ fn another_mix_behind_one_endpoint_is_no_cause() {
 }
 
 #[test]
+fn many_senders_leave_room_for_the_operation_of_graphql() {
+    let senders = "account country customer merchant org region tenant user workspace".split(' ');
+    let answer = mixed(|is_heavy, _| {
+        let (name, ms) = pick(is_heavy, ("Report", 300), ("Inbox", 5));
+        let query = inner("query", ms, []).tag("graphql.operation.type", "query");
+        let root = serve(
+            "api",
+            "POST /graphql",
+            2,
+            [query.tag("graphql.operation.name", name)],
+        );
+        senders
+            .clone()
+            .fold(root, |root, key| root.tag(key, "same"))
+    });
+    check(&answer, &[]);
+}
+
+#[test]
 fn users_who_come_and_go_hide_no_change() {
     let answer = explained_with(300, None, |number, later| {
         let user = number / 15 + pick(later, 19, 0);
