@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes::{percent, time};
 use super::changes::{Bar, Change, LEAST_RISE};
+use super::places::PlaceId;
 use super::queues::Delay;
 use super::record::{Measure, Record};
 use super::roots::Root;
@@ -162,24 +163,18 @@ fn compare(
     notes: &mut Notes,
 ) -> Vec<Change> {
     let (mut causes, rearranged) = record.changes(Bar::CAUSE);
-    if causes.is_empty() {
-        causes = of_few_requests(record, CERTAIN);
-    }
-    for place in rearranged.into_iter().take(MAX_NAMED_REASONS) {
-        let place = record.places.named(place);
-        notes.hints.push(format!(
-            "the operation {place} has new or renamed spans below it, and takes no longer"
-        ));
-    }
-    for shift in record.shifts.iter().take(MAX_NAMED_REASONS) {
-        let ([was, now], root) = (shift.shares.map(percent), record.places.named(shift.root));
-        notes.hints.push(format!(
-            "{now} of the requests to {root} have {}={}, was {was}; they were compared with their own kind",
-            shift.key, shift.value
-        ));
-    }
-    let slower = record.slower_root().filter(|_| causes.is_empty());
-    causes.extend(slower.iter().flat_map(|root| record.parts_of(root)));
+    note_harmless(record, rearranged, notes);
+    let (likely, slower) = if causes.is_empty() {
+        (of_few_requests(record, LIKELY), record.slower_root())
+    } else {
+        (Vec::new(), None)
+    };
+    let few = if likely.is_empty() {
+        Vec::new()
+    } else {
+        of_few_requests(record, CERTAIN)
+    };
+    causes.extend(slower.iter().flat_map(|root| record.parts_of(root, &few)));
     causes.extend(silent);
     // A consumer that waits for a slow service falls behind, so queues are blamed last.
     let queues = of_queues(request, record, notes);
@@ -196,20 +191,37 @@ fn compare(
             others.map(|one| format!("this may follow from a cause: {}", record.sentence_of(one))),
         );
     }
+    // A change of a few requests must not hide one of all.
+    causes.extend(few);
     if causes.is_empty() {
-        note_suspicions(record, slower, notes);
+        note_suspicions(record, likely, slower, notes);
     }
     causes
+}
+
+/// Notes the renamed spans, and the other mix of requests.
+fn note_harmless(record: &Record, rearranged: BTreeSet<PlaceId>, notes: &mut Notes) {
+    for place in rearranged.into_iter().take(MAX_NAMED_REASONS) {
+        let place = record.places.named(place);
+        notes.hints.push(format!(
+            "the operation {place} has new or renamed spans below it, and takes no longer"
+        ));
+    }
+    for shift in record.shifts.iter().take(MAX_NAMED_REASONS) {
+        let ([was, now], root) = (shift.shares.map(percent), record.places.named(shift.root));
+        notes.hints.push(format!(
+            "{now} of the requests to {root} have {}={}, was {was}; they were compared with their own kind",
+            shift.key, shift.value
+        ));
+    }
 }
 
 /// The changes that hardly move the mean of all requests.
 fn of_few_requests(record: &Record, errors: f64) -> Vec<Change> {
     let of_kinds = record.changes_of_kinds(errors);
-    if of_kinds.is_empty() {
-        record.new_failures(errors)
-    } else {
-        of_kinds
-    }
+    let mut failures = record.new_failures(errors);
+    failures.retain(|one| of_kinds.iter().all(|it| it.key != one.key));
+    [of_kinds, failures].concat()
 }
 
 /// The backlogs, and the consumers without one that miss messages. Notes the other waits that have grown.
@@ -241,10 +253,10 @@ fn of_queues(request: &ExplainRequest, record: &Record, notes: &mut Notes) -> Ve
 }
 
 /// Notes the changes that are too uncertain or too small for a cause.
-fn note_suspicions(record: &Record, slower: Option<Change>, notes: &mut Notes) {
+fn note_suspicions(record: &Record, few: Vec<Change>, slower: Option<Change>, notes: &mut Notes) {
     let (mut likely, _) = record.changes(Bar::SUSPICION);
     if likely.is_empty() {
-        likely = of_few_requests(record, LIKELY);
+        likely = few;
     }
     record.rank(&mut likely);
     if let Some(change) = likely.first() {

@@ -38,8 +38,9 @@ impl Record {
     }
 
     /// The causes of a much slower root without any large change: the small ones if they make up half of it. Otherwise it
-    /// is the innermost span that is slower as a whole, as when its calls no longer run in parallel.
-    pub(super) fn parts_of(&self, root: &Change) -> Vec<Change> {
+    /// is the innermost span that is slower as a whole, as when its calls no longer run in parallel. The `known` causes count
+    /// towards that half, and are not repeated.
+    pub(super) fn parts_of(&self, root: &Change, known: &[Change]) -> Vec<Change> {
         if !root.is_much_slower() {
             return Vec::new();
         }
@@ -48,12 +49,14 @@ impl Record {
                 .iter()
                 .any(|one| self.traces[one.trace].root == root.key.0)
         };
+        let is_part = |key: &Key| key.1.scale() == Scale::Time && is_below(key);
+        let known = known.iter().filter(|one| is_part(&one.key));
         let times = self
             .suspect_keys()
-            .filter(|key| key.1.scale() == Scale::Time && is_below(key));
+            .filter(|key| is_part(key) && known.clone().all(|one| one.key != *key));
         let mut parts = Vec::from_iter(times.filter_map(|key| self.change(key, Bar::SLIGHT)));
         parts.retain(|one| one.lost_ms() >= LEAST_PART * root.lost_ms());
-        if 2.0 * parts.iter().map(Change::lost_ms).sum::<f64>() >= root.lost_ms() {
+        if 2.0 * parts.iter().chain(known).map(Change::lost_ms).sum::<f64>() >= root.lost_ms() {
             return parts;
         }
         let parents = self

@@ -52,6 +52,15 @@ fn a_backlog_is_a_cause_unless_the_consumer_only_waits() {
 }
 
 #[test]
+fn a_rare_failure_hides_no_backlog() {
+    let answer = explained_with(3_000, None, |number, later| {
+        let root = mailed(false, pick(later, 5 + number * 2, 5), |it| it);
+        (root.failing(later && number % 120 == 0), 1.0)
+    });
+    check(&answer, &["mail gap", "web errors"]);
+}
+
+#[test]
 fn the_wrong_clock_of_a_consumer_is_no_backlog() {
     for is_linked in [false, true] {
         // One pod of two is ahead, or all of them leap within the period.
