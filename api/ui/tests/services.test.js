@@ -291,6 +291,9 @@ test("groups have a p95, link whole lists, and say what they may lack", () =>
             user: Math.max(at, 4),
             tags: [`a${Math.max(at, 4)}`, "b"],
             sql: `${Math.max(at, 4)} ${"x".repeat(600)}`,
+            body: ["x".repeat(4100), "y".repeat(2500), "z".repeat(2500), "rare"][
+              [20, 32, 39, 40].findIndex((end) => at < end)
+            ],
           },
         }),
       ),
@@ -322,6 +325,11 @@ test("groups have a p95, link whole lists, and say what they may lack", () =>
         await page.getByText("only the most frequent").waitFor();
         assert.match(await rows.first().innerText(), /^\D*4\D+5\s/);
       }
+      // The busiest value is too long for a query, and the third does not fit beside the second.
+      await page.route(/query\/series/, (route) => route.fulfill(refusal), { times: 1 });
+      await page.goto(`/services/crowd?${during(62, 63)}&groupBy=body`);
+      await page.getByText("The list lacks 1 frequent value that").waitFor();
+      assert.match(await rows.innerText(), /^y\D+12\s/);
       await page.route(/query\/series/, (route) => route.fulfill(refusal));
       await page.reload();
       await page.getByText("too many values to count").waitFor();

@@ -26,19 +26,22 @@ export async function countGroups({ q, key, range, signal }) {
     return ask(address("/v1/query/series", asked), { signal });
   };
   let narrowing = "";
+  let unnamed = 0;
   const countAll = () => instant(`${spans}${narrowing} | count_over_time() by (${field}, status)`);
   const countBusiest = async () => {
     const { series } = await instant(
       `${spans} | count_over_time() by (${field}) | topk(${BUSIEST})`,
     );
     series.sort((a, b) => (b.samples.at(0)?.value ?? 0) - (a.samples.at(0)?.value ?? 0));
-    let values = "false";
+    let values = "";
     for (const { labels } of series) {
       const condition = having(field, Object.values(labels)[0]);
-      if (condition && fits(values + condition)) values += ` || (${condition})`;
+      if (!condition) unnamed += 1;
+      else if (fits(values + condition)) values += `(${condition}) || `;
+      else break;
     }
-    if (values === "false") giveUp();
-    narrowing = ` | { ${values} }`;
+    if (values === "") giveUp();
+    narrowing = ` | { ${values}false }`;
     return countAll();
   };
   const count = () => countAll().catch(atLimit(countBusiest)).catch(atLimit(giveUp));
@@ -83,6 +86,7 @@ export async function countGroups({ q, key, range, signal }) {
     field,
     isElsewhere,
     narrowing,
+    unnamed,
     answers,
   };
 }

@@ -37,13 +37,16 @@ export async function drawGroups(place, question, regroup) {
   const body = element("div", {}, "Counting…");
   fill(place, head, body);
   try {
-    const { groups, spans, field, isElsewhere, narrowing, answers } = await countGroups(question);
+    const { groups, spans, field, isElsewhere, narrowing, unnamed, answers } =
+      await countGroups(question);
     const notes = new Set([
       groups.length === 0
         ? "No stored span of these traces has this attribute."
         : isElsewhere &&
           "Other spans of the same traces have this attribute, so the figures are theirs.",
       narrowing && "This attribute has too many values, so only the most frequent are listed.",
+      unnamed > 0 &&
+        `The list lacks ${counted(unnamed, "frequent value")} that no query can name, such as an empty list or a very long text.`,
       // Without an estimate, the hints tell of dropped traces for which no sample stands.
       ...(answers.some(({ isEstimate }) => isEstimate)
         ? ["The figures are estimated from a sample of the traces, so a rare value may be missing."]
