@@ -25,15 +25,13 @@ pub(crate) async fn add_columns(
     budget: Budget,
 ) {
     let has_failed = |trace: &FoundTrace| with_failures && trace.status == "error";
-    let with_graphql = with_failures && has_graphql(&reader, traces, budget).await == Some(true);
+    let reads_all = !keys.is_empty()
+        || traces.iter().all(has_failed)
+        || with_failures && has_graphql(&reader, traces, budget).await == Some(true);
     traces
         .iter_mut()
         .for_each(|trace| trace.failed_in = with_failures.then_some(None));
-    let mut chosen = Vec::from_iter(
-        traces
-            .iter_mut()
-            .filter(|it| !keys.is_empty() || has_failed(it) || with_graphql),
-    );
+    let mut chosen = Vec::from_iter(traces.iter_mut().filter(|it| reads_all || has_failed(it)));
     chosen.sort_by_key(|trace| !has_failed(trace));
     chosen.truncate(MAX_FAILURES_READ);
     let failed = chosen.partition_point(|trace| has_failed(trace));
