@@ -122,12 +122,8 @@ fn precedes(tree: &Tree, (times, at, _): Attempt, ((start, _), next, _): Attempt
     ends_by(times, start) && callees.is_none_or(|(one, other)| one == other)
 }
 
-/// The calls of one request that ask for the same, and the consumers of one message, in the order of their starts.
-fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attempt>> {
-    // A retry may go to another address of the same service.
-    let served = (0..tree.nodes.len())
-        .filter_map(|at| Some((tree.span(spans, at)?.own.call.peer, tree.callees[at]?)));
-    let services = BTreeMap::from_iter(served);
+/// For each node, the first node of its request, and whether it begins a request that has an error.
+fn requests(tree: &Tree, spans: &[Facts]) -> (Vec<usize>, Vec<bool>) {
     let mut requests = Vec::with_capacity(tree.nodes.len());
     let mut has_error = vec![false; tree.nodes.len()];
     for (at, node) in tree.nodes.iter().enumerate() {
@@ -137,6 +133,16 @@ fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attem
         requests.push(span.and(node.parent).map_or(at, |parent| requests[parent]));
         has_error[requests[at]] |= tree.span(spans, at).is_some_and(|span| span.is_error);
     }
+    (requests, has_error)
+}
+
+/// The calls of one request that ask for the same, and the consumers of one message, in the order of their starts.
+fn equal_calls(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Vec<Attempt>> {
+    // A retry may go to another address of the same service.
+    let served = (0..tree.nodes.len())
+        .filter_map(|at| Some((tree.span(spans, at)?.own.call.peer, tree.callees[at]?)));
+    let services = BTreeMap::from_iter(served);
+    let (requests, has_error) = requests(tree, spans);
     let parent = |at: usize| tree.span(spans, tree.nodes[at].parent?);
     let mut equal_calls = BTreeMap::<_, Vec<_>>::new();
     for (at, &request) in requests.iter().enumerate() {
