@@ -164,17 +164,14 @@ fn compare(
 ) -> Vec<Change> {
     let (mut causes, rearranged) = record.changes(Bar::CAUSE);
     note_harmless(record, rearranged, notes);
-    let (likely, slower) = if causes.is_empty() {
-        (of_few_requests(record, LIKELY), record.slower_root())
-    } else {
-        (Vec::new(), None)
-    };
+    let likely = of_few_requests(record, &causes, LIKELY);
     let few = if likely.is_empty() {
         Vec::new()
     } else {
-        of_few_requests(record, CERTAIN)
+        of_few_requests(record, &causes, CERTAIN)
     };
-    causes.extend(slower.iter().flat_map(|root| record.parts_of(root, &few)));
+    let (slower, known) = (record.slower_root(), [&causes[..], &few].concat());
+    causes.extend(slower.iter().flat_map(|root| record.parts_of(root, &known)));
     causes.extend(silent);
     // A consumer that waits for a slow service falls behind, so queues are blamed last.
     let queues = of_queues(request, record, notes);
@@ -191,7 +188,7 @@ fn compare(
             others.map(|one| format!("this may follow from a cause: {}", record.sentence_of(one))),
         );
     }
-    // A change of a few requests must not hide one of all.
+    // These come after the queues, because they are too small to explain a backlog.
     causes.extend(few);
     if causes.is_empty() {
         note_suspicions(record, likely, slower, notes);
@@ -216,12 +213,14 @@ fn note_harmless(record: &Record, rearranged: BTreeSet<PlaceId>, notes: &mut Not
     }
 }
 
-/// The changes that hardly move the mean of all requests.
-fn of_few_requests(record: &Record, errors: f64) -> Vec<Change> {
-    let of_kinds = record.changes_of_kinds(errors);
-    let mut failures = record.new_failures(errors);
-    failures.retain(|one| of_kinds.iter().all(|it| it.key != one.key));
-    [of_kinds, failures].concat()
+/// The changes that hardly move the mean of all requests. A measure that is already a cause is not repeated.
+fn of_few_requests(record: &Record, causes: &[Change], errors: f64) -> Vec<Change> {
+    let mut all = causes.to_vec();
+    for mut found in [record.changes_of_kinds(errors), record.new_failures(errors)] {
+        found.retain(|one| all.iter().all(|it| it.key != one.key));
+        all.extend(found);
+    }
+    all.split_off(causes.len())
 }
 
 /// The backlogs, and the consumers without one that miss messages. Notes the other waits that have grown.

@@ -37,27 +37,33 @@ impl Record {
         })
     }
 
-    /// The causes of a much slower root without any large change: the small ones if they make up half of it. Otherwise it
-    /// is the innermost span that is slower as a whole, as when its calls no longer run in parallel. The `known` causes count
-    /// towards that half, and are not repeated.
+    /// The causes of a much slower root, if the `known` ones make up less than half of its loss. They are the small changes
+    /// that fill that half, or else the innermost span that is slower as a whole, as when its calls no longer run in parallel.
     pub(super) fn parts_of(&self, root: &Change, known: &[Change]) -> Vec<Change> {
-        if !root.is_much_slower() {
-            return Vec::new();
-        }
         let is_below = |key: &Key| {
             self.all(*key)
                 .iter()
                 .any(|one| self.traces[one.trace].root == root.key.0)
         };
-        let is_part = |key: &Key| key.1.scale() == Scale::Time && is_below(key);
-        let known = known.iter().filter(|one| is_part(&one.key));
-        let times = self
-            .suspect_keys()
-            .filter(|key| is_part(key) && known.clone().all(|one| one.key != *key));
+        let delays = known
+            .iter()
+            .filter(|one| one.key.1.scale() != Scale::Failures && is_below(&one.key));
+        let known_ms: f64 = delays.map(Change::lost_ms).sum();
+        let missing_ms = root.lost_ms() / 2.0 - known_ms;
+        if !root.is_much_slower() || missing_ms <= 0.0 {
+            return Vec::new();
+        }
+        let times = self.suspect_keys().filter(|key| {
+            key.1.scale() == Scale::Time && is_below(key) && known.iter().all(|one| one.key != *key)
+        });
         let mut parts = Vec::from_iter(times.filter_map(|key| self.change(key, Bar::SLIGHT)));
         parts.retain(|one| one.lost_ms() >= LEAST_PART * root.lost_ms());
-        if 2.0 * parts.iter().chain(known).map(Change::lost_ms).sum::<f64>() >= root.lost_ms() {
+        if parts.iter().map(Change::lost_ms).sum::<f64>() >= missing_ms {
             return parts;
+        }
+        // The spans around a known delay are slower as a whole too.
+        if known_ms >= LEAST_PART * root.lost_ms() {
+            return Vec::new();
         }
         let parents = self
             .observations

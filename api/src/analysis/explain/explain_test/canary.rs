@@ -229,46 +229,6 @@ fn a_rare_customer_whose_requests_begin_to_fail_is_named() {
     }
 }
 
-#[test]
-fn a_rare_failure_hides_no_slower_root() {
-    let answer = explained_with(3_000, None, |number, is_later| {
-        let server = prices(pick(is_later, 2_900, 2_000));
-        let root = shop([call(1, server)]).failing(is_later && number % 120 == 0);
-        (root, 1.0)
-    });
-    check(&answer, &["prices slower", "web errors"]);
-}
-
-#[test]
-fn a_slow_customer_hides_neither_a_rare_failure_nor_a_slower_root() {
-    for (select_ms, expected) in [
-        (2_000, &["web errors", "prices slower c0"][..]),
-        (2_900, &["orders slower", "web errors", "prices slower c0"]),
-    ] {
-        let answer = explained_with(3_000, None, |number, is_later| {
-            let customer = number % 8;
-            let server = prices(pick(is_later && customer == 0, 80, 20 + 40 * customer));
-            let root = shop([select(pick(is_later, select_ms, 2_000)), call(1, server)])
-                .failing(is_later && number % 121 == 0);
-            (root.tag("customer.id", format!("c{customer}")), 1.0)
-        });
-        check(&answer, expected);
-    }
-}
-
-#[test]
-fn a_customer_who_makes_a_root_slower_is_its_only_cause() {
-    let answer = explained_with(400, None, |number, is_later| {
-        let customer = number % 4;
-        let server = prices(pick(is_later && customer == 0, 520, 200));
-        (
-            shop([call(1, server)]).tag("customer.id", format!("c{customer}")),
-            1.0,
-        )
-    });
-    check(&answer, &["prices slower c0"]);
-}
-
 /// The noise of the slowest customer hid its delay, so all others were blamed.
 #[test]
 fn the_fast_customers_are_not_blamed_for_a_delay_of_all() {

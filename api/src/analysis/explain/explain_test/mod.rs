@@ -5,6 +5,7 @@ mod canary;
 mod mix;
 mod queues;
 mod support;
+mod together;
 
 use self::support::*;
 use crate::limits::{MAX_CALL_ROWS, MAX_CAUSES};
