@@ -457,3 +457,19 @@ async fn roots_with_ids_are_counted_together() {
     let figures = ["operation", "selected", "others"].map(|field| &answer["operations"][0][field]);
     assert_eq!(json!(figures), json!(["GET /users/…", 100, 500]));
 }
+
+/// After a join, a few seconds of traces were the whole baseline.
+#[tokio::test]
+async fn young_traffic_gets_a_baseline_although_earlier_drops_are_unknown() {
+    let traces = (0..=30).map(|minute| stored(minute, u64::from(minute) * 60_000, 30));
+    let node = Node::start(Fake {
+        stock: Some(Stock::new(traces.collect())),
+        dropped_since: UnixNanos(END - 3_600_000_000_000),
+        lost_drops: "dropped traces are not copied",
+        ..Fake::default()
+    })
+    .await;
+    let answer = ask(&node, "explain", "findOnset=true").await;
+    let traces = ["baseline", "period"].map(|side| &answer[side]["traces"]);
+    assert_eq!(json!(traces), json!([10, 21]), "{answer}");
+}

@@ -77,16 +77,7 @@ impl Chooser<'_> {
     async fn first_of_young(&self) -> Result<Option<UnixNanos>, PortError> {
         let (request, Period { start, end }) = (&*self.request, self.request.settled(BEFORE));
         let end = end.minus(end.since(start) / YOUNG_PARTS);
-        let probe = Probe {
-            include_dropped: true,
-            ..Probe::new(
-                self.query,
-                &request.tenant,
-                (start, end),
-                self.budget.half(),
-            )
-        };
-        if !request.are_defaults || probe.finds(self.traces.clone()).await != Some(false) {
+        if !request.are_defaults || self.has_traces(start..end).await != Some(false) {
             return Ok(None);
         }
         let draw = |dropped| self.draw(&self.traces, end..request.settled(AFTER).end, dropped);
@@ -100,6 +91,24 @@ impl Chooser<'_> {
             .flatten()
             .map(|trace| trace.start)
             .min())
+    }
+
+    /// If the dropped traces are not all known, as after a node has joined, the kept ones decide.
+    async fn has_traces(&self, Period { start, end }: Period) -> Option<bool> {
+        let kept = Probe::new(
+            self.query,
+            &self.request.tenant,
+            (start, end),
+            self.budget.half(),
+        );
+        let all = Probe {
+            include_dropped: true,
+            ..kept
+        };
+        Some(
+            kept.finds(self.traces.clone()).await?
+                || all.finds(self.traces.clone()).await == Some(true),
+        )
     }
 
     async fn of_periods(&self) -> Result<([Sample; 2], Notes), PortError> {

@@ -1,6 +1,6 @@
 //! The query port of the fake node.
 
-use spandrel_model::search::{DROPS_HAVE_EXPIRED, LIST_IS_CUT};
+use spandrel_model::search::LIST_IS_CUT;
 
 use super::*;
 
@@ -69,7 +69,7 @@ impl Query for Fake {
             let mut answer = stock.search(request);
             answer.receipt.dropped_since = self.dropped_since;
             answer.receipt.may_lack_drops = self.may_lack_drops;
-            let reason = has_expired.then(|| DROPS_HAVE_EXPIRED.to_owned());
+            let reason = has_expired.then(|| self.lost_drops.to_owned());
             answer
                 .receipt
                 .add_reasons(spandrel_model::ids::NodeId(1), reason);

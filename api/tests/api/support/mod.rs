@@ -98,6 +98,8 @@ pub struct Fake {
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
+    /// The reason that a search gives for their absence.
+    pub lost_drops: &'static str,
     pub may_lack_drops: bool,
     pub access: Arc<FakeAccess>,
     /// The authors of changes.
@@ -130,6 +132,7 @@ impl Default for Fake {
             cost: Mutex::default(),
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
+            lost_drops: spandrel_model::search::DROPS_HAVE_EXPIRED,
             may_lack_drops: false,
             access: Arc::default(),
             authors: Mutex::default(),
