@@ -60,7 +60,11 @@ export async function drawGroups(place, question, regroup) {
     });
     head.append(
       element("a", { href }, "Chart of the means"),
-      element("span", { class: "soft" }, counted(groups.length, "value")),
+      element(
+        "span",
+        { class: "soft" },
+        counted(groups.length, narrowing ? "listed value" : "value"),
+      ),
     );
     const lists = groups.map(({ value }) => value).filter(Array.isArray);
     const search = (/** @type {unknown} */ value) => {
@@ -72,8 +76,8 @@ export async function drawGroups(place, question, regroup) {
       groups.length > 0 ? sortedTable("Groups", columns(search), groups, "groups") : null;
     fill(
       body,
-      table,
       ...[...notes].map((text) => (text ? element("p", { class: "soft" }, prose(text)) : null)),
+      table,
     );
   } catch (error) {
     if (!question.signal.aborted)
