@@ -1,13 +1,15 @@
 //! Compares the requests of each customer and operation of GraphQL with their own past. A fast kind of request that has become
 //! slow is lost in the mean of all.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::AFTER;
 use super::super::changes::{Bar, Change};
+use super::super::mix::names_sender;
 use super::super::record::{Key, Measure, Observation, Record};
-use super::super::statistics::{LIKELY, Points};
+use super::super::statistics::{LEAST_TRACES, LIKELY, Points};
+use super::super::{AFTER, BEFORE};
 use super::Canary;
 
 /// The most kinds that are tested.
@@ -41,10 +43,11 @@ impl Record {
 
     fn changes_among(&self, kinds: &[Canary], key: Key, errors: f64) -> Vec<Change> {
         let (all, mut changes, mut affected) = (self.compared(key), Vec::new(), BTreeSet::new());
+        let levelled = LazyCell::new(|| self.levelled(key, all.clone()));
         // The narrowest comes first. The plan of a slow customer says nothing more.
         for kind in kinds.iter().rev() {
             if let Some(change) = self.change_of(kind, key, &all, Bar::KIND)
-                && self.latest_errors(key, without(kind.narrow(&all), &affected)) >= errors
+                && self.latest_errors(key, without(kind.narrow(&levelled), &affected)) >= errors
             {
                 changes.push(change);
                 affected.extend(kind.traces());
@@ -54,11 +57,39 @@ impl Record {
             return changes;
         }
         // A delay for everyone stands out in the fastest kinds, which are not to blame.
-        let rest = without(all, &affected);
+        let rest = without(levelled.clone(), &affected);
         let is_general =
             rest[AFTER].len() < Bar::KIND.canary_traces || self.latest_errors(key, rest) >= LIKELY;
         let general = is_general.then(|| self.change(key, Bar::FAINT)).flatten();
         general.map_or(changes, |change| vec![change])
+    }
+
+    /// Scales times so that all roots, paths and operations of GraphQL have the same median in the baseline. A customer who
+    /// turns to a slower one has too few earlier requests for weights to make up for that.
+    fn levelled(&self, key: Key, mut sides: [Vec<Observation>; 2]) -> [Vec<Observation>; 2] {
+        if key.1 != Measure::Time {
+            return sides;
+        }
+        let subject = |one: &Observation| {
+            let trace = &self.traces[one.trace];
+            let asked = trace.traits.iter().filter(|(key, _)| !names_sender(key));
+            (trace.root, Vec::from_iter(asked))
+        };
+        let mut subjects = BTreeMap::<_, Vec<_>>::new();
+        for one in &sides[BEFORE] {
+            subjects.entry(subject(one)).or_default().push(*one);
+        }
+        subjects.retain(|_, own| own.len() >= LEAST_TRACES);
+        // Tests compare ln(1 + x), so 1 + x is scaled.
+        let median = |own: &[Observation]| 1.0 + Points::of(self, own).quantile(0.5);
+        let medians = BTreeMap::from_iter(subjects.into_iter().map(|(it, own)| (it, median(&own))));
+        let overall = median(&sides[BEFORE]);
+        for one in sides.iter_mut().flatten() {
+            if let Some(usual) = medians.get(&subject(one)) {
+                one.sum = (one.sum + one.spans) * overall / usual - one.spans;
+            }
+        }
+        sides
     }
 
     /// The most standard errors by which the period, or one of its last parts, is worse than the baseline. The counts show no

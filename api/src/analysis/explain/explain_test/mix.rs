@@ -112,6 +112,18 @@ fn many_senders_leave_room_for_the_operation_of_graphql() {
 }
 
 #[test]
+fn a_customer_who_turns_to_a_slower_operation_is_no_cause() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let customer = number % 9;
+        let is_heavy = pick(customer == 0, is_later, number % 4 == 0);
+        let (name, ms) = pick(is_heavy, ("Report", 300), ("Inbox", 5));
+        let root = serve("api", "POST /graphql", ms, []).tag("graphql.operation.name", name);
+        (root.tag("customer.id", customer), 1.0)
+    });
+    check(&answer, &[]);
+}
+
+#[test]
 fn users_who_come_and_go_hide_no_change() {
     let answer = explained_with(300, None, |number, later| {
         let user = number / 15 + pick(later, 19, 0);
