@@ -4,7 +4,7 @@ use spandrel_model::meaning::Role;
 
 use super::changes::{Bar, Change, LEAST_ADDED_MS};
 use super::record::{Key, Measure, Record};
-use super::statistics::Scale;
+use super::statistics::{Points, Scale};
 use super::{AFTER, BEFORE};
 
 /// The factor by which a root operation must be slower for smaller changes to count, and the least share of each.
@@ -61,8 +61,11 @@ impl Record {
         if parts.iter().map(Change::lost_ms).sum::<f64>() >= missing_ms {
             return parts;
         }
-        // The spans around a known delay are slower as a whole too.
-        if known_ms >= LEAST_PART * root.lost_ms() {
+        // The spans around a known delay are slower as a whole too, and so are those around a few calls that time out.
+        let [was, now] = self
+            .sides(root.key)
+            .map(|side| Points::of(self, &side).quantile(0.5));
+        if known_ms >= LEAST_PART * root.lost_ms() || !known.is_empty() && now < MUCH_SLOWER * was {
             return Vec::new();
         }
         let parents = self

@@ -54,3 +54,27 @@ fn a_customer_who_makes_a_root_slower_is_its_only_cause() {
     });
     check(&answer, &["prices slower c0"]);
 }
+
+#[test]
+fn a_failure_hides_no_calls_that_run_in_turn_now() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let first = select(500).with(|it| it.after_ms = pick(is_later, None, Some(0)));
+        let root = shop([first, call(1, prices(600))]);
+        (root.failing(is_later && number % 10 == 0), 1.0)
+    });
+    check(&answer, &["orders slower", "web errors"]);
+}
+
+#[test]
+fn a_few_timeouts_are_not_blamed_on_the_span_that_waits() {
+    let answer = explained_with(3_000, None, |number, is_later| {
+        let lost = call(30_000, prices(30)).with(|it| it.below.clear());
+        let quote = pick(
+            is_later && number % 20 == 0 && number < 2_400,
+            lost.failing(true),
+            call(1, prices(30)),
+        );
+        (shop([quote]), 1.0)
+    });
+    check(&answer, &["prices silent"]);
+}
