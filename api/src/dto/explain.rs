@@ -33,10 +33,10 @@ pub struct Explanation {
     /// With `calls`: the requested operation's spans, by the request that has called them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<CallGroup>,
-    /// `findOnset` has found the period. Its bounds are right to a step of the counts, which is a minute up to ranges of an hour.
+    /// `findOnset` has found the period. Its bounds are estimates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_onset: bool,
-    /// That period ends before the requested one, because the counts have become usual again.
+    /// That period ends before the requested one, because the trouble has ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_over: bool,
     /// The start and the end of other minutes in which the counts stand out. Their traces were not compared.

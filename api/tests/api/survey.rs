@@ -473,3 +473,32 @@ async fn young_traffic_gets_a_baseline_although_earlier_drops_are_unknown() {
     let traces = ["baseline", "period"].map(|side| &answer[side]["traces"]);
     assert_eq!(json!(traces), json!([10, 21]), "{answer}");
 }
+
+/// The counts showed no onset, and the whole hour diluted the failures.
+#[tokio::test]
+async fn the_traces_lead_to_failures_of_the_last_minutes() {
+    let traces = (0..7_200).map(|second| {
+        let one = stored(second, u64::from(second) * 1_000, 30);
+        let one_in = if second < 600 { 15 } else { 500 };
+        if second % one_in == 0 {
+            one.failed()
+        } else {
+            one
+        }
+    });
+    let node = node(traces.collect()).await;
+    assert_eq!(ask(&node, "explain", "").await["causes"], json!([]));
+    let answer = ask(&node, "explain", "findOnset=true").await;
+    let found = [
+        &answer["causes"][0]["service"],
+        &answer["isOnset"],
+        &answer["isOver"],
+    ];
+    assert_eq!(
+        json!(found),
+        json!(["payment-service", true, null]),
+        "{answer}"
+    );
+    let seconds = answer["period"]["traces"].as_u64().unwrap();
+    assert!(seconds.abs_diff(600) < 120, "{answer}");
+}

@@ -9,7 +9,7 @@ use super::queues::Delay;
 use super::record::{Measure, Record};
 use super::roots::Root;
 use super::statistics::{CERTAIN, ENOUGH_TRACES, LIKELY, Scale};
-use super::{AFTER, BEFORE, ExplainRequest, Notes, doubts};
+use super::{AFTER, BEFORE, Compared, ExplainRequest, Notes, doubts};
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::analysis::survey::rounded;
 use crate::dto::{CallRow, ExplainedPeriod, Explanation};
@@ -25,7 +25,7 @@ pub(super) fn answer(
     record: &Record,
     silent: Vec<Change>,
     mut notes: Notes,
-) -> Explanation {
+) -> Compared {
     let mut changes = if notes.is_biased {
         silent
     } else {
@@ -63,7 +63,7 @@ pub(super) fn answer(
         .as_ref()
         .map(|it| it.rows(record))
         .unwrap_or_default();
-    Explanation {
+    let answer = Explanation {
         verdict: verdict.to_owned(),
         summary,
         causes: changes
@@ -92,6 +92,14 @@ pub(super) fn answer(
         period,
         baseline,
         receipt: notes.receipt.into(),
+    };
+    let may_move = request.finds_onset && !notes.is_biased && !notes.has_stopped;
+    Compared {
+        answer,
+        has_suspicion: notes.has_suspicion,
+        suggested: may_move
+            .then(|| record.suggested_periods(request, &changes))
+            .flatten(),
     }
 }
 
@@ -111,7 +119,11 @@ fn verdict(
         });
         ("changed", common_peer(record, causes).or(unnoticed))
     } else if !notes.has_doubt && notes.receipt.is_complete() {
-        return ("unchanged", "Nothing has changed clearly.".to_owned());
+        let summary = match &notes.slower_root {
+            Some(figures) => format!("No span has changed much, but {figures}."),
+            None => "Nothing has changed clearly.".to_owned(),
+        };
+        return ("unchanged", summary);
     } else if notes.has_stopped {
         let sentence = if request.query.is_everything() {
             "Traces have stopped arriving."
@@ -215,12 +227,18 @@ fn note_harmless(record: &Record, rearranged: BTreeSet<PlaceId>, notes: &mut Not
 
 /// The changes that hardly move the mean of all requests. A measure that is already a cause is not repeated.
 fn of_few_requests(record: &Record, causes: &[Change], errors: f64) -> Vec<Change> {
-    let mut all = causes.to_vec();
-    for mut found in [record.changes_of_kinds(errors), record.new_failures(errors)] {
-        found.retain(|one| all.iter().all(|it| it.key != one.key));
-        all.extend(found);
-    }
-    all.split_off(causes.len())
+    let kinds = record.kinds();
+    let keys = record.suspect_keys().filter(|key| {
+        matches!(key.1, Measure::Time | Measure::Failed) && causes.iter().all(|it| it.key != *key)
+    });
+    let of_key = |key| {
+        let mut found = record.changes_among(&kinds, key, errors);
+        if found.is_empty() && key.1 == Measure::Failed {
+            found.extend(record.new_failure(key, errors));
+        }
+        found
+    };
+    keys.flat_map(of_key).collect()
 }
 
 /// The backlogs, and the consumers without one that miss messages. Notes the other waits that have grown.
@@ -258,6 +276,7 @@ fn note_suspicions(record: &Record, few: Vec<Change>, slower: Option<Change>, no
         likely = few;
     }
     record.rank(&mut likely);
+    notes.has_suspicion = !likely.is_empty() || slower.is_some();
     if let Some(change) = likely.first() {
         let sentence = record.sentence_of(change);
         notes.doubt(format!(
@@ -266,9 +285,11 @@ fn note_suspicions(record: &Record, few: Vec<Change>, slower: Option<Change>, no
     }
     if let Some(root) = slower {
         let ([was, now], name) = (root.means.map(time), record.places.named(root.key.0));
+        let figures = format!("{name} takes {now}, was {was}");
         notes.hints.push(format!(
-            "the operation {name} takes {now}, was {was}, but no span has changed enough to be a cause"
+            "the operation {figures}, but no span has changed enough to be a cause"
         ));
+        notes.slower_root = Some(figures);
         notes.has_doubt |= root.is_much_slower();
     }
 }

@@ -7,6 +7,7 @@ use spandrel_model::meaning::Role;
 
 use super::places::PlaceId;
 use super::record::{Key, Measure, Observation, Record};
+use super::slower_root::MUCH_SLOWER;
 use super::statistics::{
     CERTAIN, ENOUGH_TRACES, LEAST_TRACES, LIKELY, Point, Points, Scale, ratio,
 };
@@ -56,6 +57,7 @@ impl Bar {
     pub(super) const KIND: Self = Self {
         errors: Self::FAINT.errors,
         factor: 2.0,
+        canary_traces: 5,
         ..Self::CAUSE
     };
     pub(super) const SLIGHT: Self = Self {
@@ -72,6 +74,16 @@ impl Bar {
         errors: 2.0,
         rise: LEAST_RISE / 4.0,
         ..Self::SLIGHT
+    };
+    /// The size of a change in a part of the time that is worth a comparison of its own.
+    pub(super) const LEAD: Self = Self {
+        factor: MUCH_SLOWER,
+        ..Self::FAINT
+    };
+    /// Such a rise may lie behind the failures of a request, which may make many calls.
+    pub(super) const ORIGIN: Self = Self {
+        rise: 0.0,
+        ..Self::FAINT
     };
 }
 
@@ -138,7 +150,7 @@ impl Record {
             changes = self.changes_of_processes(bar);
         }
         if changes.is_empty() {
-            changes.extend(self.first_to_pass_on(bar));
+            changes = self.causes_of_outcomes(bar);
         }
         (changes, renamed)
     }
@@ -162,17 +174,6 @@ impl Record {
             && self.means((place, Measure::Unanswered))[BEFORE] <= 0.5
     }
 
-    /// The innermost operation that fails more often. Without other causes, it has stopped tolerating errors or delays.
-    fn first_to_pass_on(&self, bar: Bar) -> Option<Change> {
-        let outcomes = self
-            .observations
-            .keys()
-            .filter(|key| key.1 == Measure::Outcome);
-        let usual_ms = |one: &Change| self.means((one.key.0, Measure::Parent))[BEFORE];
-        let changed = outcomes.filter_map(|key| self.change(*key, bar));
-        changed.min_by(|one, other| usual_ms(one).total_cmp(&usual_ms(other)))
-    }
-
     /// The change of a key, if it reaches the bar.
     pub(super) fn change(&self, key: Key, bar: Bar) -> Option<Change> {
         self.change_between(key, &self.compared(key), bar)
@@ -187,7 +188,10 @@ impl Record {
         let points = sides.each_ref().map(|side| Points::of(self, side));
         let ([before, after], scale) = (&points, key.1.scale());
         let added_ms = self.added_ms(key, &points, bar).filter(|ms| *ms > 0.0)?;
-        (after.errors_from(before, scale) >= bar.errors).then(|| Change {
+        // A low bar only chooses what is tested further.
+        let is_clear = after.errors_from(before, scale) >= bar.errors
+            && (bar.errors < LIKELY || self.errors_between(key, [before, after]) >= bar.errors);
+        is_clear.then(|| Change {
             key,
             means: [before.mean(), after.mean()],
             added_ms,

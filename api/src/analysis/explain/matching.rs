@@ -16,6 +16,7 @@ impl Record {
         self.weigh_traits();
         self.find_releases();
         self.pair_renamed();
+        self.find_spreads();
     }
 
     /// Lets the traces that were read stand for their strata, and gives the baseline the period's mix of root operations.

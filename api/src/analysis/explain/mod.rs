@@ -1,9 +1,9 @@
 //! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
 //!
-//! `onset` may first move the periods to the trouble.
+//! `onset` may move the periods to the trouble.
 //! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
-//! `record`. `matching`, `mix` and `newcomers` make the periods comparable. `changes`, `canary`, `queues` and `silence` test
-//! them, and `blame` gives each change to a service. `answer` writes the response, with the `doubts`.
+//! `record`. `matching`, `mix`, `newcomers` and `sessions` make the periods comparable. `changes`, `canary`, `queues` and
+//! `silence` test them, and `blame` gives each change to a service. `answer` writes the response, with the `doubts`.
 //!
 //! **Invariants.** Equal data gives an equal answer. The verdict is `unchanged` only without any doubt. Pairs have the
 //! baseline first.
@@ -18,6 +18,7 @@ mod choice;
 mod doubts;
 #[cfg(test)]
 mod explain_test;
+mod failing;
 mod matching;
 mod measure;
 mod mix;
@@ -30,6 +31,7 @@ mod reading;
 mod reasons;
 mod record;
 mod roots;
+mod sessions;
 mod silence;
 mod slower_root;
 mod statistics;
@@ -57,15 +59,12 @@ use super::slots::{AnalysisSlots, offloaded};
 use super::survey::differences::healthy::{is_about_failure, without};
 use crate::dto::Explanation;
 use crate::input::scope::ScopeInput;
-use crate::input::time::Instant;
 
 /// The places of the two sides in a pair.
 const BEFORE: usize = 0;
 const AFTER: usize = 1;
 /// The percent of the remaining time in which traces are read. The rest is for confirming silence.
 const READING_PERCENT: u32 = 90;
-/// The percent of the time limit for the counts that show the onset.
-const ONSET_PERCENT: u32 = 10;
 
 /// A range of the starts of traces.
 pub(crate) type Period = Range<UnixNanos>;
@@ -95,6 +94,10 @@ struct Notes {
     hints: Vec<String>,
     /// A change may have been missed, for a reason in the hints.
     has_doubt: bool,
+    /// A hint names a change that is too uncertain or too small for a cause.
+    has_suspicion: bool,
+    /// The figures of a root operation that is slower without a cause.
+    slower_root: Option<String>,
     /// The traces do not stand for all, so their differences mean nothing.
     is_biased: bool,
     /// All traces end before the period does.
@@ -180,82 +183,74 @@ pub(crate) async fn explain(
     let widened = request.widen();
     let budget = Budget::new(request.timeout_ms);
     let _turn = slots.long_turn(budget.half()).await?;
-    let mut found = None;
-    let onset = if request.finds_onset {
-        onset::periods(query, &request, budget.share(ONSET_PERCENT)).await
-    } else {
-        None
+    let comparer = Comparer {
+        query,
+        admin,
+        slots,
     };
-    let onset::Onset {
-        candidates,
-        unusual,
-    } = onset.unwrap_or_default();
-    // Counts only suggest the times. Without a cause in them, the whole period is compared.
-    for (periods, is_onset) in candidates {
-        let named = &periods[AFTER];
-        let other = unusual
-            .iter()
-            .find(|it| it.end <= named.start || it.start >= named.end);
-        let is_over = periods[AFTER].end < request.settled(AFTER).end;
-        let moved = ExplainRequest {
-            periods,
-            are_defaults: false,
-            ..request.clone()
-        };
-        let answer = compare(query, admin, slots, moved, budget.half()).await?;
-        if !answer.causes.is_empty() || !is_onset && answer.has_stopped {
-            found = Some(Explanation {
-                is_onset,
-                is_over,
-                also_unusual: other.map(|it| [it.start, it.end].map(Instant)),
-                ..answer
-            });
-            break;
-        }
-    }
-    let mut answer = match found {
-        Some(answer) => answer,
-        None => compare(query, admin, slots, request, budget).await?,
+    let mut answer = if request.finds_onset {
+        comparer.compare_at_onset(&request, budget).await?
+    } else {
+        comparer.compare(request, budget).await?.answer
     };
     answer.hints.extend(widened);
     Ok(answer)
 }
 
-async fn compare(
-    query: &dyn Query,
-    admin: &dyn Admin,
-    slots: &AnalysisSlots,
-    mut request: ExplainRequest,
-    budget: Budget,
-) -> Result<Explanation, PortError> {
-    let settings = admin.settings();
-    let policy = offloaded(move || Ok(PolicyFile::in_force(&*settings))).await?;
-    let chooser = Chooser {
-        query,
-        samplers: policy
-            .map(|file| file.policies.samplers(&request.tenant))
-            .unwrap_or_default(),
-        budget: budget.share(choice::TIME_PERCENT),
-        traces: request.scope.narrow(request.query.clone())?,
-        request: &mut request,
-    };
-    let (samples, mut notes) = chooser.choose().await?;
-    let plan = Plan::new(samples);
-    let record = slots.begin(Record::new(&request)).await?;
-    let reading = reading::read(
-        query,
-        &request.tenant,
-        &plan,
-        record,
-        budget.share(READING_PERCENT),
-    );
-    let (record, unread) = reading.await?;
-    unread.note(admin, &mut notes).await;
-    let record = record
-        .step(move |record| record.match_periods(&plan))
-        .await?;
-    let silent = silence::confirmed(query, &request, record.state(), budget, &mut notes).await;
-    record
-        .finish(move |record| answer::answer(&request, &record, silent, notes))
-        .await
+/// An answer, with what the search for the onset needs to know.
+struct Compared {
+    answer: Explanation,
+    has_suspicion: bool,
+    /// The traces suggest these periods instead.
+    suggested: Option<[Period; 2]>,
+}
+
+struct Comparer<'a> {
+    query: &'a dyn Query,
+    admin: &'a dyn Admin,
+    slots: &'a AnalysisSlots,
+}
+
+impl Comparer<'_> {
+    async fn compare(
+        &self,
+        mut request: ExplainRequest,
+        budget: Budget,
+    ) -> Result<Compared, PortError> {
+        let Self {
+            query,
+            admin,
+            slots,
+        } = *self;
+        let settings = admin.settings();
+        let policy = offloaded(move || Ok(PolicyFile::in_force(&*settings))).await?;
+        let chooser = Chooser {
+            query,
+            samplers: policy
+                .map(|file| file.policies.samplers(&request.tenant))
+                .unwrap_or_default(),
+            budget: budget.share(choice::TIME_PERCENT),
+            traces: request.scope.narrow(request.query.clone())?,
+            request: &mut request,
+        };
+        let (samples, mut notes) = chooser.choose().await?;
+        let plan = Plan::new(samples);
+        let record = slots.begin(Record::new(&request)).await?;
+        let reading = reading::read(
+            query,
+            &request.tenant,
+            &plan,
+            record,
+            budget.share(READING_PERCENT),
+        );
+        let (record, unread) = reading.await?;
+        unread.note(admin, &mut notes).await;
+        let record = record
+            .step(move |record| record.match_periods(&plan))
+            .await?;
+        let silent = silence::confirmed(query, &request, record.state(), budget, &mut notes).await;
+        record
+            .finish(move |record| answer::answer(&request, &record, silent, notes))
+            .await
+    }
 }

@@ -1,18 +1,22 @@
 //! Notes how the spans of a place have failed and who has retried them, for the sentence of a cause.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use spandrel_model::meaning::{Failure, Meaning};
 use spandrel_model::template::{Template, common};
 
+use super::AFTER;
 use super::changes::{Bar, Change};
 use super::measure::Measured;
 use super::places::{PlaceId, Places};
 use super::record::{Key, Measure, Observation, Record};
 use super::statistics::Points;
-use super::{AFTER, BEFORE};
 use crate::analysis::spans::{Name, beginning};
 use crate::limits::MAX_SURVEYED_TEXT_BYTES;
+
+/// The most messages of one place that are tested alone.
+const MOST_MESSAGES: usize = 10;
 
 /// The failure of a place in one trace.
 pub(super) struct Reason {
@@ -73,38 +77,40 @@ fn description(message: &[u8]) -> String {
 }
 
 impl Record {
-    /// The failures with a message that the baseline lacks. All requests of one customer may be a small share of the calls.
-    pub(super) fn new_failures(&self, errors: f64) -> Vec<Change> {
-        let keys = self.suspect_keys().filter(|key| key.1 == Measure::Failed);
-        let faint = keys.filter_map(|key| self.change(key, Bar::FAINT));
-        faint
-            .filter(|one| self.errors_of_new_failure(one.key) >= Some(errors))
-            .collect()
+    /// A rise of failures with a message that the baseline lacks. All requests of one customer may be a small share of the calls.
+    pub(super) fn new_failure(&self, key: Key, errors: f64) -> Option<Change> {
+        let change = self.change(key, Bar::FAINT)?;
+        let is_new = self.by_message(key).any(|sides| {
+            let [before, after] = sides.map(|side| Points::of(self, &side));
+            before.mean() == 0.0 && after.errors_from(&before, key.1.scale()) >= errors
+        });
+        is_new.then_some(change)
     }
 
-    /// The standard errors of the most frequent new message.
-    fn errors_of_new_failure(&self, key: Key) -> Option<f64> {
-        let message = |one: &Observation| {
+    /// The observations of a key for each frequent message of the period, as if no other failures had happened.
+    pub(super) fn by_message(&self, key: Key) -> impl Iterator<Item = [Vec<Observation>; 2]> {
+        let message = move |one: &Observation| {
             let reason = self.traces[one.trace].reasons.get(&key.0)?;
             (one.sum > 0.0).then(|| Template::of(&reason.text))
         };
-        let (mut sides, mut counts) = (self.compared(key), BTreeMap::<_, usize>::new());
-        for text in sides[AFTER].iter().filter_map(message) {
+        let (all, mut counts) = (self.compared(key), BTreeMap::<_, usize>::new());
+        for text in all[AFTER].iter().filter_map(message) {
             *counts.entry(text).or_default() += 1;
         }
-        for text in sides[BEFORE].iter().filter_map(message) {
-            counts.remove(&text);
-        }
-        let (new, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        for one in sides
-            .iter_mut()
-            .flatten()
-            .filter(|one| message(one).as_ref() != Some(&new))
-        {
-            one.sum = 0.0;
-        }
-        let [before, after] = sides.map(|side| Points::of(self, &side));
-        Some(after.errors_from(&before, key.1.scale()))
+        let mut counts = Vec::from_iter(counts);
+        counts.sort_by_key(|(_, count)| Reverse(*count));
+        counts
+            .into_iter()
+            .take(MOST_MESSAGES)
+            .map(move |(text, _)| {
+                let mut sides = all.clone();
+                for one in sides.iter_mut().flatten() {
+                    if message(one).as_ref() != Some(&text) {
+                        one.sum = 0.0;
+                    }
+                }
+                sides
+            })
     }
 
     /// The end of the sentence of a change. It says what holds for most of the period's spans that show it.

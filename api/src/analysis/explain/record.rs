@@ -12,6 +12,7 @@ use super::places::{PlaceId, Places};
 use super::plan::{Planned, Stratum};
 use super::queues::Handover;
 use super::reasons::Reason;
+use super::sessions::Spreads;
 use super::statistics::ratio;
 use super::tables::calls::Calls;
 use super::tables::tree::CallTree;
@@ -108,6 +109,9 @@ pub(super) struct Record {
     /// The greatest comes first.
     pub(super) shifts: Vec<Shift>,
     pub(super) newcomers: Vec<Newcomers>,
+    /// The number of the sender of each trace.
+    pub(super) senders: Vec<Option<usize>>,
+    pub(super) spreads: BTreeMap<Key, Spreads>,
     /// The visits of each service that can be compared.
     pub(super) visits: BTreeMap<Name, [BTreeSet<Visit>; 2]>,
     /// The new versions of each service.

@@ -8,7 +8,7 @@ use super::statistics::{Points, Scale};
 use super::{AFTER, BEFORE};
 
 /// The factor by which a root operation must be slower for smaller changes to count, and the least share of each.
-const MUCH_SLOWER: f64 = 1.3;
+pub(super) const MUCH_SLOWER: f64 = 1.3;
 const LEAST_PART: f64 = 0.05;
 
 impl Change {
@@ -18,13 +18,17 @@ impl Change {
 }
 
 impl Record {
+    /// The durations of the root operations, except those that only wait for messages.
+    pub(super) fn root_keys(&self) -> impl Iterator<Item = Key> {
+        let keys = self.observations.keys().copied();
+        keys.filter(|key| key.1 == Measure::Request && self.places[key.0].role != Role::Receive)
+    }
+
     /// The root operation that has lost most time, even if it is only slightly slower.
     pub(super) fn slower_root(&self) -> Option<Change> {
-        let roots = self
-            .observations
-            .keys()
-            .filter(|key| key.1 == Measure::Request && self.places[key.0].role != Role::Receive);
-        let changes = roots.filter_map(|key| self.change(*key, Bar::SLIGHT));
+        let changes = self
+            .root_keys()
+            .filter_map(|key| self.change(key, Bar::SLIGHT));
         let counts = |one: &Change| {
             one.added_ms >= LEAST_ADDED_MS
                 || self

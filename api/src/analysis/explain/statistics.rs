@@ -14,6 +14,9 @@ pub(super) const CERTAIN: f64 = 4.0;
 /// Those from which a difference is not ruled out.
 pub(super) const LIKELY: f64 = 3.0;
 
+/// The least standard deviation of the logarithm of a time.
+pub(super) const LEAST_SPREAD: f64 = 0.2;
+
 /// A time is extreme if it is so many times the 98th percentile of the usual ones.
 const EXTREME_FACTOR: f64 = 4.0;
 
@@ -37,6 +40,7 @@ pub(super) struct Point {
     pub(super) impact: f64,
     pub(super) request_ms: f64,
     pub(super) batch: f64,
+    trace: usize,
     weight: f64,
     /// The number of stored traces that it stands for.
     stored: f64,
@@ -76,6 +80,7 @@ impl Points {
                     impact: sum(|one| one.impact),
                     request_ms: all[0].request_ms,
                     batch: all[0].batch.into(),
+                    trace: all[0].trace,
                     weight: trace.weight * sum(|one| one.factor) / all.len() as f64,
                     stratum: (trace.planned.stratum, record.strata[trace.planned.stratum]),
                     stored: trace.sent * trace.planned.found.stored / trace.planned.found.sent,
@@ -92,6 +97,14 @@ impl Points {
         self.0.iter().map(|one| one.weight).sum()
     }
 
+    /// The number of each trace, and its share of the weight.
+    pub(super) fn shares(&self) -> impl Iterator<Item = (usize, f64)> {
+        let weight = self.weight();
+        self.0
+            .iter()
+            .map(move |one| (one.trace, ratio(one.weight, weight)))
+    }
+
     pub(super) fn mean(&self) -> f64 {
         self.mean_of(|one| one.value)
     }
@@ -104,20 +117,25 @@ impl Points {
 
     /// The standard errors between these and the `usual` ones, in the direction in which their means differ.
     pub(super) fn errors_from(&self, usual: &Self, scale: Scale) -> f64 {
+        self.errors_beyond(usual, scale, 0.0)
+    }
+
+    /// The same if the difference of the means has a `further` variance.
+    pub(super) fn errors_beyond(&self, usual: &Self, scale: Scale, further: f64) -> f64 {
         if self.len().min(usual.len()) < LEAST_TRACES {
             return 0.0;
         }
         let (before, after) = (usual.estimate(scale), self.estimate(scale));
         // A few equal values must not make any difference certain.
         let least: f64 = match scale {
-            Scale::Time => 0.2,
+            Scale::Time => LEAST_SPREAD,
             Scale::Calls => 0.15,
             Scale::Share | Scale::Failures => 0.1,
         };
         let spread = before.spread.max(least.powi(2));
         let error = before.error.max(spread / before.size) + after.error.max(spread / after.size);
-        let of_means =
-            (after.mean - before.mean) * (self.mean() - usual.mean()).signum() / error.sqrt();
+        let of_means = (after.mean - before.mean) * (self.mean() - usual.mean()).signum()
+            / (error + further).sqrt();
         let sizes = [before.size, after.size];
         let of_shares = match scale {
             _ if (usual.len() as f64) < ENOUGH_TRACES => 0.0,

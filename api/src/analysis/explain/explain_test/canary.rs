@@ -289,3 +289,42 @@ fn a_release_is_named_beside_the_pods_on_which_it_fails() {
         [("k8s.pod.name", 1), ("service.version", 0)]
     );
 }
+
+#[test]
+fn a_customer_with_few_requests_must_be_worse_than_the_others_too() {
+    for (others_ms, expected) in [(30, &["web slower c0"][..]), (100, &[])] {
+        let answer = explained_with(400, None, |number, is_later| {
+            let is_own = number % pick(is_later, 50, 60) == 0;
+            let ms = pick(is_own, pick(is_later, 100, 30), others_ms);
+            let root = serve("web", "GET /", ms, []);
+            (root.tag("customer.id", pick(is_own, "c0", "c1")), 1.0)
+        });
+        check(&answer, expected);
+    }
+}
+
+#[test]
+fn a_slight_drift_of_the_others_hides_no_slow_customer() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let customer = number % 30;
+        let ms = pick(is_later, pick(customer == 0, 150, 34), 30);
+        let root = serve("web", "GET /", ms, []);
+        (root.tag("customer.id", format!("c{customer}")), 1.0)
+    });
+    check(&answer, &["web slower c0"]);
+}
+
+#[test]
+fn a_slow_customer_is_named_in_place_of_its_few_users() {
+    let answer = explained_with(400, None, |number, is_later| {
+        let (customer, user) = (number % 20, number % 60);
+        let root = serve("web", "GET /", pick(is_later && customer == 0, 100, 30), []);
+        (
+            root.tag("customer.id", format!("c{customer}"))
+                .tag("user.id", user),
+            1.0,
+        )
+    });
+    assert_eq!(answer.causes.len(), 1, "{:#?}", answer.causes);
+    assert!(answer.causes[0].summary.contains("customer.id=c0"));
+}

@@ -201,3 +201,29 @@ fn a_new_environment_that_does_worse_is_a_doubt() {
         assert!(answer.hints[0].contains("with a new environment"));
     }
 }
+
+/// The requests of a session counted as independent, so a heavy one was certain to be an incident.
+#[test]
+fn a_heavy_session_is_a_cause_only_if_sessions_used_to_be_alike() {
+    for (usual_ms, expected) in [([20, 60], &[][..]), ([40, 40], &["web slower c0"])] {
+        let answer = explained_with(480, None, |number, later| {
+            let (customer, session) = (number % 12, number / 240);
+            let usual = usual_ms[usize::from(customer % 2 == session)];
+            let root = serve("web", "GET /", pick(later && customer == 0, 100, usual), []);
+            (root.tag("customer.id", format!("c{customer}")), 1.0)
+        });
+        check(&answer, expected);
+    }
+}
+
+#[test]
+fn a_few_other_users_are_a_change_only_if_users_are_alike() {
+    for (usual_ms, expected) in [([20, 40, 80], &[][..]), ([40; 3], &["web slower"])] {
+        let answer = explained(|number, later| {
+            let user = usize::try_from(number / 40).unwrap();
+            let root = serve("web", "GET /", usual_ms[user] * pick(later, 2, 1), []);
+            root.tag("user.id", user + pick(later, 3, 0))
+        });
+        check(&answer, expected);
+    }
+}

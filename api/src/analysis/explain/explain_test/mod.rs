@@ -3,6 +3,7 @@
 mod calls;
 mod canary;
 mod mix;
+mod onset;
 mod queues;
 mod support;
 mod together;
@@ -390,6 +391,32 @@ fn a_service_that_stops_tolerating_errors_is_named() {
     check(&answer, &["orders errors"]);
 }
 
+/// Its cached pages made the caller the faster one on average, so it passed for the innermost.
+#[test]
+fn a_caller_with_fast_requests_is_not_blamed_for_passing_errors_on() {
+    let answer = explained_with(400, None, |number, later| {
+        let quote = call(1, prices(90).failing(number % 3 == 0));
+        let orders = serve("orders", "POST /orders", 10, [quote]).with(|it| it.is_error &= later);
+        let calls = Vec::from_iter((number % 2 == 0).then(|| call(1, orders)));
+        (serve("web", "GET /", 5, calls), 1.0)
+    });
+    check(&answer, &["orders errors"]);
+}
+
+/// Each origin was too small for a cause, so the caller was blamed for passing their failures on.
+#[test]
+fn failures_that_add_up_are_blamed_where_they_begin() {
+    let answer = explained_with(2_000, None, |number, later| {
+        let [first, second] =
+            [0, 1].map(|turn| number % pick(later, 60 + 20 * turn, 2_000) == turn);
+        let stock = serve("stock", "GET /", 8, []).failing(second);
+        let mut steps = vec![call(1, prices(12).failing(first))];
+        steps.extend((!first).then(|| call(1, stock)));
+        (shop(steps), 1.0)
+    });
+    check(&answer, &["prices errors", "stock errors"]);
+}
+
 #[test]
 fn calls_that_are_given_up_or_cancelled_blame_no_server() {
     let given_up =
@@ -464,6 +491,7 @@ fn smaller_changes_count_if_a_request_is_much_slower() {
     check(&slower(2_900), &["prices slower"]);
     let slight = slower(2_400);
     check(&slight, &[]);
+    assert!(slight.summary.ends_with("takes 2.4 s, was 2 s."));
     assert!(
         slight.hints[0].starts_with("the operation POST /checkout of web takes 2.4 s, was 2 s")
     );

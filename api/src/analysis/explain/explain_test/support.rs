@@ -276,6 +276,69 @@ pub(super) fn explained_with(
     operation: Option<&str>,
     request: impl Fn(u64, bool) -> (Work, f64),
 ) -> Explanation {
+    let (asked, record, spans) = recorded(count, operation, request);
+    let answer = answer::answer(
+        &asked,
+        &record,
+        silence::suspects(&asked, &record)
+            .iter()
+            .map(|one| one.change)
+            .collect(),
+        Notes::default(),
+    )
+    .answer;
+    for cause in &answer.causes {
+        let example = cause
+            .example
+            .as_ref()
+            .or(cause.baseline_example.as_ref())
+            .unwrap();
+        assert!(
+            finds(cause.query.as_ref().unwrap(), &spans[&example.trace_id]),
+            "{cause:?}"
+        );
+    }
+    for group in &answer.calls {
+        assert!(
+            finds(
+                group.query.as_ref().unwrap(),
+                &spans[&group.example.trace_id]
+            ),
+            "{group:?}"
+        );
+    }
+    if let Some(top) = answer.tree.first().and_then(|row| row.after) {
+        let critical: f64 = answer
+            .tree
+            .iter()
+            .filter_map(|row| row.after)
+            .map(|one| one.critical_ms)
+            .sum();
+        assert!(
+            (critical - top.total_ms).abs() < 0.1,
+            "{critical} of {top:?}"
+        );
+    }
+    answer
+}
+
+/// The seconds of the period that ten requests a second suggest. `request` gets their number and their second, of which the
+/// baseline has the first 300.
+pub(super) fn suggested(request: impl Fn(u64, u64) -> Work) -> Option<[u64; 2]> {
+    let (mut asked, record, _) = recorded(3_000, None, |number, is_later| {
+        (request(number, pick(is_later, 300, 0) + number / 10), 1.0)
+    });
+    asked.finds_onset = true;
+    let [_, period] = answer::answer(&asked, &record, Vec::new(), Notes::default()).suggested?;
+    Some([period.start, period.end].map(|at| (at.0 / MS - BEGIN_MS) / 1_000))
+}
+
+/// The question, its record, and the spans by the id of their trace.
+fn recorded(
+    count: u64,
+    operation: Option<&str>,
+    request: impl Fn(u64, bool) -> (Work, f64),
+) -> (ExplainRequest, Record, BTreeMap<String, Vec<Bytes>>) {
     let at = |periods: u64| UnixNanos((BEGIN_MS + periods * PERIOD_MS) * MS);
     let asked = ExplainRequest {
         periods: [at(0)..at(1), at(1)..at(2)],
@@ -314,48 +377,7 @@ pub(super) fn explained_with(
         record.add_sender(handover, &spans[&handover.sender.to_string()]);
     }
     record.match_periods(&plan);
-    let answer = answer::answer(
-        &asked,
-        &record,
-        silence::suspects(&asked, &record)
-            .iter()
-            .map(|one| one.change)
-            .collect(),
-        Notes::default(),
-    );
-    for cause in &answer.causes {
-        let example = cause
-            .example
-            .as_ref()
-            .or(cause.baseline_example.as_ref())
-            .unwrap();
-        assert!(
-            finds(cause.query.as_ref().unwrap(), &spans[&example.trace_id]),
-            "{cause:?}"
-        );
-    }
-    for group in &answer.calls {
-        assert!(
-            finds(
-                group.query.as_ref().unwrap(),
-                &spans[&group.example.trace_id]
-            ),
-            "{group:?}"
-        );
-    }
-    if let Some(top) = answer.tree.first().and_then(|row| row.after) {
-        let critical: f64 = answer
-            .tree
-            .iter()
-            .filter_map(|row| row.after)
-            .map(|one| one.critical_ms)
-            .sum();
-        assert!(
-            (critical - top.total_ms).abs() < 0.1,
-            "{critical} of {top:?}"
-        );
-    }
-    answer
+    (asked, record, spans)
 }
 
 fn finds(query: &str, pieces: &[Bytes]) -> bool {

@@ -1,4 +1,4 @@
-//! Of two changes at the same time, neither hides the other.
+//! Each test plants changes at the same time, and expects that none hides another.
 
 use super::support::*;
 

@@ -1,5 +1,4 @@
-//! Finds the minutes in which trouble began and ended, from the counts of all spans. A change of two minutes hardly moves
-//! the means of fifteen.
+//! Finds the minutes in which trouble began and ended, from the counts of all spans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -7,8 +6,8 @@ use std::ops::Range;
 use spandrel_model::ports::Query;
 use spandrel_model::services::{Minute, StepValues};
 
-use super::changes::{LEAST_FACTOR, LEAST_RISE};
-use super::{AFTER, BEFORE, ExplainRequest, Period};
+use super::super::changes::{LEAST_FACTOR, LEAST_RISE};
+use super::super::{AFTER, BEFORE, ExplainRequest, Period};
 use crate::analysis::budget::Budget;
 use crate::analysis::services::statistics;
 use crate::analysis::slots::offloaded;

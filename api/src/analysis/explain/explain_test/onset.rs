@@ -1,0 +1,45 @@
+//! The traces suggest the time of a change that is too small for the counts.
+
+use super::support::*;
+
+/// A rare failure, a slow customer, and a slight delay of all.
+const FAULTS: [fn(u64, bool) -> Work; 3] = [
+    |number, is_hit| shop([call(1, prices(30).failing(is_hit && number % 50 == 0))]),
+    |number, is_hit| {
+        let server = prices(pick(is_hit && number % 15 == 0, 90, 30));
+        shop([call(1, server)]).tag("customer.id", format!("c{}", number % 15))
+    },
+    |_, is_hit| shop([call(1, prices(pick(is_hit, 280, 200)))]),
+];
+
+#[test]
+fn a_change_is_found_whether_it_is_late_early_or_over() {
+    for (kind, fault) in FAULTS.into_iter().enumerate() {
+        for during in [450..600, 200..600, 250..400] {
+            let found = suggested(|number, second| fault(number, during.contains(&second)));
+            let is_near = |[start, end]: [u64; 2]| {
+                start.abs_diff(during.start).max(end.abs_diff(during.end)) <= 30
+            };
+            assert!(found.is_some_and(is_near), "{kind}, {during:?}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn a_steady_state_an_improvement_and_the_requested_period_suggest_nothing() {
+    for (kind, fault) in FAULTS.into_iter().enumerate() {
+        for during in [0..600, 0..200, 300..600] {
+            let found = suggested(|number, second| fault(number, during.contains(&second)));
+            assert_eq!(found, None, "{kind}, {during:?}");
+        }
+    }
+}
+
+#[test]
+fn trouble_is_not_over_while_a_lesser_cause_goes_on() {
+    let found = suggested(|number, second| {
+        let server = prices(pick((360..480).contains(&second), 900, 30));
+        shop([call(1, server)]).failing(second >= 300 && number % 20 == 0)
+    });
+    assert_eq!(found.map(|[_, end]| end), Some(600));
+}
