@@ -43,3 +43,13 @@ fn trouble_is_not_over_while_a_lesser_cause_goes_on() {
     });
     assert_eq!(found.map(|[_, end]| end), Some(600));
 }
+
+/// A rough start took in healthy traces, and so moved an onset that the counts had found.
+#[test]
+fn a_sharp_change_begins_with_its_first_trace() {
+    for start in [401, 406, 540] {
+        let found = suggested(|_, second| prices(pick(second >= start, 300, 30)));
+        let [from, _] = found.unwrap();
+        assert!((start..start + 4).contains(&from), "{from}");
+    }
+}

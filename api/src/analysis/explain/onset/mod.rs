@@ -43,10 +43,10 @@ impl Comparer<'_> {
             }
         };
         for (periods, is_onset) in onset.candidates {
-            let (usual_until, is_greatest) = (
-                periods[BEFORE].end,
-                periods[AFTER].start == onset.unusual[0].start,
-            );
+            let (usual_end, start) = (periods[BEFORE].end, periods[AFTER].start);
+            let is_greatest = start == onset.unusual[0].start;
+            // The last few traces of the baseline may be bad by chance.
+            let usual_until = usual_end.minus(start.since(usual_end) / 2);
             let Compared {
                 answer, suggested, ..
             } = self.compare(moved(periods), budget.half()).await?;

@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 
-use spandrel_model::ids::UnixNanos;
 use spandrel_model::services::Minute;
 
 use super::super::canary::Canary;
@@ -11,7 +10,6 @@ use super::super::changes::{Bar, Change};
 use super::super::mix::names_sender;
 use super::super::record::{Key, Measure, Observation, Record};
 use super::super::statistics::{CERTAIN, LEAST_TRACES, LIKELY, Points, Scale};
-use super::super::values::ValueId;
 use super::super::{AFTER, BEFORE, ExplainRequest, Period};
 
 /// The most steps into which the observations of a measure are divided. Every run of steps is tried.
@@ -54,17 +52,16 @@ impl Record {
         }
         let mut times = causes
             .iter()
-            .map(|one| clearest(self.leads(one.key, one.canary, &kinds, asked)));
+            .map(|one| clearest(self.leads(one.key, Some(one), &kinds, asked)));
         let Period { start, end } = times.next()??;
         let ends = times.map(|time| time.map_or(asked.end, |it| it.end));
         Some(start..ends.fold(end, Ord::max))
     }
 
-    /// `carrier` is a value to which the change is known to be confined.
     fn leads(
         &self,
         key: Key,
-        carrier: Option<ValueId>,
+        cause: Option<&Change>,
         kinds: &[Canary],
         asked: &Period,
     ) -> Vec<Lead> {
@@ -74,9 +71,12 @@ impl Record {
         }
         let all = self.levelled(key, self.compared(key), |it| !names_sender(it));
         let (all, mut leads) = (self.levelled(key, all, names_sender), Vec::new());
-        let mut look_at = |sides: &_, bar| leads.extend(self.lead(key, sides, bar, asked));
+        // The time of a known cause is not stretched to the least length, because it would then begin too early.
+        let least_nanos = if cause.is_some() { 0 } else { LEAST_NANOS };
+        let mut look_at =
+            |sides: &_, bar| leads.extend(self.lead(key, sides, bar, asked, least_nanos));
         look_at(&all, Bar::LEAD);
-        if let Some(value) = carrier {
+        if let Some(value) = cause.and_then(|it| it.canary) {
             let own = |side: &Vec<Observation>| {
                 side.iter()
                     .copied()
@@ -104,17 +104,14 @@ impl Record {
         sides: &[Vec<Observation>; 2],
         bar: Bar,
         asked: &Period,
+        least_nanos: u64,
     ) -> Option<Lead> {
         let start = |one: &Observation| self.traces[one.trace].planned.found.start;
         let mut all = sides.concat();
         all.sort_by_key(|one| (start(one), one.trace));
-        // The change lies somewhere between two neighbours.
-        let time = |at: usize| {
-            let middle = |next| UnixNanos(start(&all[at - 1]).0.midpoint(start(next).0));
-            all.get(at).map_or(asked.end, middle)
-        };
+        let time = |at: usize| all.get(at).map_or(asked.end, start);
         let run = worst_run(&all, |run| {
-            time(run.end) > asked.start && time(run.end).since(time(run.start)) >= LEAST_NANOS
+            time(run.end) > asked.start && time(run.end).since(time(run.start)) >= least_nanos
         })?;
         let parts = [&all[..run.start], &all[run.clone()], &all[run.end..]];
         let change = self.change_between(key, &[parts[0], parts[1]].map(Vec::from), bar)?;
@@ -153,17 +150,25 @@ fn worst_run(
     let likelihood =
         |sum: f64, count: usize| sum * (sum.max(f64::MIN_POSITIVE) / count as f64).ln();
     let (count, step) = (all.len(), all.len().div_ceil(MOST_STEPS).max(1));
-    let mut best = (likelihood(total, count), None);
-    for start in (LEAST_TRACES.max(count / USUAL_PARTS)..count).step_by(step) {
-        for end in (start + LEAST_TRACES..=count).rev().step_by(step) {
-            let (sum, inside) = (sums[end] - sums[start], end - start);
-            if sum * count as f64 > total * inside as f64 {
-                let fit = likelihood(sum, inside) + likelihood(total - sum, count - inside);
-                if fit > best.0 && is_allowed(&(start..end)) {
-                    best = (fit, Some(start..end));
+    let first = LEAST_TRACES.max(count / USUAL_PARTS);
+    let search = |starts: Range<usize>, ends: Range<usize>, step: usize| {
+        let mut best = (likelihood(total, count), None);
+        for start in (starts.start.max(first)..starts.end).step_by(step) {
+            let ends = ends.start.max(start + LEAST_TRACES)..ends.end.min(count + 1);
+            for end in ends.rev().step_by(step) {
+                let (sum, inside) = (sums[end] - sums[start], end - start);
+                if sum * count as f64 > total * inside as f64 {
+                    let fit = likelihood(sum, inside) + likelihood(total - sum, count - inside);
+                    if fit > best.0 && is_allowed(&(start..end)) {
+                        best = (fit, Some(start..end));
+                    }
                 }
             }
         }
-    }
-    best.1
+        best.1
+    };
+    let rough = search(0..count, 0..usize::MAX, step)?;
+    let reach = step.min(MOST_STEPS);
+    let near = |at: usize| at.saturating_sub(reach)..at + reach;
+    search(near(rough.start), near(rough.end), 1)
 }
