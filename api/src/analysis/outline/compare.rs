@@ -1,6 +1,6 @@
 //! Compares two traces as one merged tree of operations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::template::Template;
@@ -30,6 +30,8 @@ struct Both {
     operations: Merged<Operation>,
     /// The totals of each operation, for both traces.
     totals: Vec<[Option<Totals>; 2]>,
+    /// The own time of an operation's calls that a service has answered, for both traces.
+    hops: BTreeMap<(usize, Name), [i64; 2]>,
     services: Names,
     names: Names,
 }
@@ -50,14 +52,7 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
     let mut merged = Both::default();
     let (a, b) = (merged.add(a, b, 0), merged.add(b, a, 1));
     let (services, names) = (&merged.services, &merged.names);
-    let label = |operation: &Operation| {
-        format!(
-            "{} {}",
-            services.text(operation.service),
-            names.text(operation.name)
-        )
-    };
-    let summary = merged.summary(b.duration_nanos.saturating_sub(a.duration_nanos), label);
+    let summary = merged.summary(b.duration_nanos.saturating_sub(a.duration_nanos));
 
     let row = |(at, depth): (usize, usize)| {
         let operation = &merged.operations.labels[at];
@@ -115,7 +110,7 @@ impl Both {
         };
         // Spans below a missing parent are treated as roots, because only the id of the parent is known.
         let mut operation_of: Vec<Option<usize>> = Vec::with_capacity(tree.nodes.len());
-        for (node, own_nanos) in tree.nodes.iter().zip(own_nanos) {
+        for ((node, callee), own_nanos) in tree.nodes.iter().zip(&tree.callees).zip(own_nanos) {
             let Subject::Span(at) = node.subject else {
                 operation_of.push(None);
                 continue;
@@ -139,6 +134,13 @@ impl Both {
             totals.total_nanos = totals.total_nanos.saturating_add(nanos);
             totals.own_nanos = totals.own_nanos.saturating_add(own_nanos);
             totals.errors += usize::from(span.is_error);
+            if let Some(callee) = callee {
+                let hop = self
+                    .hops
+                    .entry((operation, services[*callee as usize]))
+                    .or_default();
+                hop[side] = hop[side].saturating_add(own_nanos);
+            }
         }
         // The first node is a root.
         if let Some(Subject::Span(root)) = tree
@@ -162,7 +164,7 @@ impl Both {
 
     /// A sentence with the difference between the traces and the operation whose own time changed most in the same
     /// direction.
-    fn summary(&self, slower_nanos: i64, label: impl Fn(&Operation) -> String) -> Option<String> {
+    fn summary(&self, slower_nanos: i64) -> Option<String> {
         let sign = slower_nanos.signum();
         let (word, change) = match sign {
             1 => ("slower", "longer"),
@@ -170,38 +172,53 @@ impl Both {
             _ => return None,
         };
         let own_nanos = |totals: Option<Totals>| totals.map_or(0, |totals| totals.own_nanos);
-        let changes = self
-            .totals
-            .iter()
-            .zip(&self.operations.labels)
-            .map(|([a, b], operation)| {
-                (
-                    own_nanos(*b)
-                        .saturating_sub(own_nanos(*a))
-                        .saturating_mul(sign),
-                    operation,
-                )
-            });
+        let changes = self.totals.iter().zip(0..).map(|([a, b], operation)| {
+            (
+                own_nanos(*b)
+                    .saturating_sub(own_nanos(*a))
+                    .saturating_mul(sign),
+                operation,
+            )
+        });
         let whole = slower_nanos.saturating_mul(sign);
         let duration = |nanos: i64| format_duration(nanos.into());
         let text = format!("B is {} {word}", duration(whole));
         Some(match changes.max_by_key(|(nanos, _)| *nanos) {
             Some((part, operation)) if part > whole => {
                 format!(
-                    "{text}; in sum, {} itself takes {} {change}",
-                    label(operation),
+                    "{text}; in sum, {} takes {} {change}",
+                    self.place_of(operation, part, sign),
                     duration(part)
                 )
             }
             Some((part, operation)) if part > 0 => {
                 format!(
-                    "{text}, {} of it in {} itself",
+                    "{text}, {} of it in {}",
                     duration(part),
-                    label(operation)
+                    self.place_of(operation, part, sign)
                 )
             }
             _ => text,
         })
+    }
+
+    /// Says where an operation's own time has changed by `nanos`. That of an answered call is spent between two services.
+    fn place_of(&self, operation: usize, nanos: i64, sign: i64) -> String {
+        let Operation { service, name, .. } = self.operations.labels[operation];
+        let service = self.services.text(service);
+        let hops = self.hops.range((operation, 0)..(operation + 1, 0));
+        let changes =
+            hops.map(|((_, callee), [a, b])| (b.saturating_sub(*a).saturating_mul(sign), *callee));
+        let is_nearly_all = |part: i64| part >= nanos - nanos / 10;
+        match changes.clone().max() {
+            Some((part, callee)) if is_nearly_all(part) => {
+                format!("the hop from {service} to {}", self.services.text(callee))
+            }
+            _ if is_nearly_all(changes.map(|(part, _)| part).fold(0, i64::saturating_add)) => {
+                format!("the hop from {service} to the services that it calls")
+            }
+            _ => format!("{service} {} itself", self.names.text(name)),
+        }
     }
 }
 

@@ -84,6 +84,29 @@ fn concurrent_calls_may_grow_by_more_than_the_trace() {
 }
 
 #[test]
+fn a_slow_hop_is_not_blamed_on_its_caller() {
+    let with = |fares: u64, seats: u64| {
+        spans(&[
+            ("gate", span(1, 0, "search", 0, fares + seats)),
+            ("gate", of_kind(3, span(2, 1, "GET", 0, fares))),
+            ("fares", of_kind(2, span(3, 2, "quote", 1, 11))),
+            ("gate", of_kind(3, span(4, 1, "GET", fares, fares + seats))),
+            (
+                "seats",
+                of_kind(2, span(5, 4, "free", fares + 1, fares + 11)),
+            ),
+        ])
+    };
+    for (slow, callee) in [
+        (with(20, 220), "seats"),
+        (with(120, 120), "the services that it calls"),
+    ] {
+        let expected = format!("B is 200 ms slower, 200 ms of it in the hop from gate to {callee}");
+        assert_eq!(compare(&with(20, 20), &slow).summary, Some(expected));
+    }
+}
+
+#[test]
 fn traces_without_spans_are_compared() {
     let compared = compare(&spans(&[]), &spans(&[("a", span(2, 1, "orphan", 0, 10))]));
     assert_eq!((compared.rows.len(), &*compared.b.root_name), (1, ""));
