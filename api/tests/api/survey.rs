@@ -356,11 +356,15 @@ async fn explained(dropped_since: u64) -> Value {
         one.found.state = TraceState::Dropped;
         (one.found.start.0 >= dropped_since).then_some(one)
     });
-    let mut fake = Fake {
+    let fake = Fake {
         stock: Some(Stock::new(traces.collect())),
         dropped_since: UnixNanos(dropped_since),
         ..Fake::default()
     };
+    explained_with_counts(fake, 1_200).await
+}
+
+async fn explained_with_counts(mut fake: Fake, spans: usize) -> Value {
     let (counts, mut series) = (
         &mut fake.counts.statistics,
         StatisticsSeries {
@@ -374,13 +378,27 @@ async fn explained(dropped_since: u64) -> Value {
             steps: Vec::new(),
         },
     );
-    (0..1_200).for_each(|_| series.tally.record(1, false));
+    (0..spans).for_each(|_| series.tally.record(1, false));
     (counts.series, counts.receipt.to) = (vec![series], UnixNanos(END + 1));
     Node::start(fake)
         .await
         .get(&format!("/v1/explain?last=30m&to={}", END + 1))
         .await
         .json()
+}
+
+#[tokio::test]
+async fn a_time_without_spans_lacks_no_dropped_traces() {
+    for spans in [0, 1_200] {
+        let fake = Fake {
+            stock: Some(Stock::new(Vec::new())),
+            gap_in_drops: Some("a node has joined".to_owned()),
+            ..Fake::default()
+        };
+        let answer = explained_with_counts(fake, spans).await;
+        assert_eq!(answer["isBiased"] == true, spans > 0, "{answer}");
+        assert_eq!(answer["receipt"]["complete"], spans == 0, "{answer}");
+    }
 }
 
 #[tokio::test]

@@ -174,7 +174,9 @@ impl Chooser<'_> {
             ));
         }
         all.receipt.accept_expired_drops();
-        if is_fair && !all.receipt.is_complete() {
+        if !all.receipt.is_complete()
+            && (is_fair || all.sample.is_empty() && self.was_idle(&period).await)
+        {
             return Ok(());
         }
         if !all.receipt.is_complete() && kept.receipt.is_complete() && !all.has_dropped() {
@@ -195,6 +197,18 @@ impl Chooser<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether no span was counted before sampling, so that none can have been dropped.
+    async fn was_idle(&self, period: &Period) -> bool {
+        let counted = counted_spans(
+            self.query,
+            &self.request.tenant,
+            None,
+            period,
+            self.budget.half(),
+        );
+        matches!(counted.await, Ok((0, _)))
     }
 
     /// Whether the kept traces are fair without the conditions, or stand for most of the spans that were counted before sampling.

@@ -98,7 +98,12 @@ impl Query for Fake {
 
     async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError> {
         if let Some(stock) = &self.stock {
+            let has_gap = request.dropped == spandrel_model::survey::DroppedTraces::Included;
             let mut answer = stock.survey(request);
+            let gap = self.gap_in_drops.clone().filter(|_| has_gap);
+            answer
+                .receipt
+                .add_reasons(spandrel_model::ids::NodeId(1), gap);
             answer.receipt.dropped_since = self.dropped_since;
             return Ok(answer);
         }

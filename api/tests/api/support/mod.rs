@@ -98,6 +98,8 @@ pub struct Fake {
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
+    /// The reason for which surveys lack some dropped traces.
+    pub gap_in_drops: Option<String>,
     /// The reason that a search gives for their absence.
     pub lost_drops: &'static str,
     pub may_lack_drops: bool,
@@ -132,6 +134,7 @@ impl Default for Fake {
             cost: Mutex::default(),
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
+            gap_in_drops: None,
             lost_drops: spandrel_model::search::DROPS_HAVE_EXPIRED,
             may_lack_drops: false,
             access: Arc::default(),
