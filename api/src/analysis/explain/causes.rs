@@ -1,5 +1,7 @@
 //! Describes a change: its sentence, its examples, and the query for its traces.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::meaning::Role;
 use spandrel_model::query::Spansets;
 use spandrel_model::traceql::quoted;
@@ -269,6 +271,16 @@ impl Record {
         prefer(&mut after, &|one| {
             carrier.is_some_and(|value| self.has(one, value))
         });
+        if change.key.1 == Measure::Failed {
+            // A request that has recovered does not show the harm.
+            let roots = BTreeSet::from_iter(after.iter().map(|one| self.traces[one.trace].root));
+            let failed = BTreeSet::from_iter(
+                roots
+                    .into_iter()
+                    .flat_map(|root| self.failed_traces((root, Measure::Outcome))),
+            );
+            prefer(&mut after, &|one| failed.contains(&one.trace));
+        }
         let example = median(after);
         prefer(&mut before, &|one| !shows(one));
         prefer(&mut before, &|one| {

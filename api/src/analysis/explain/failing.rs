@@ -73,7 +73,7 @@ impl Record {
     }
 
     /// The numbers of the period's traces in which a key has failed.
-    fn failed_traces(&self, key: Key) -> BTreeSet<usize> {
+    pub(super) fn failed_traces(&self, key: Key) -> BTreeSet<usize> {
         let sides = self.sides(key);
         let failed = sides[AFTER].iter().filter(|one| one.sum > 0.0);
         failed.map(|one| one.trace).collect()

@@ -103,3 +103,19 @@ fn a_service_that_always_retries_can_become_slow() {
     });
     check(&answer, &["orders slower"]);
 }
+
+#[test]
+fn the_example_of_retries_is_a_request_that_has_failed() {
+    let answer = explained(|number, is_later| {
+        let failures = pick(is_later, vec![true, number % 10 == 0], vec![false]);
+        shop(Vec::from_iter(
+            failures
+                .into_iter()
+                .map(|it| call(1, prices(5).failing(it))),
+        ))
+    });
+    let cause = answer.causes.iter().find(|it| it.kind == "errors").unwrap();
+    // The ids count the requests from 1.
+    let id = u128::from_str_radix(&cause.example.as_ref().unwrap().trace_id, 16).unwrap();
+    assert_eq!(id % 10, 1);
+}
