@@ -10,6 +10,7 @@ mod plan;
 mod ranking;
 mod repeats;
 mod roots;
+mod sides;
 pub(crate) mod strata;
 mod trace_set;
 mod value_traces;
@@ -31,7 +32,7 @@ use self::narrowing::Narrowing;
 use self::plan::{Plan, Side};
 use self::ranking::ranked;
 use self::repeats::{Repeat, repeated_calls, repeats_of};
-use self::strata::effective_size;
+use self::sides::Sides;
 use self::trace_set::TraceSet;
 use self::value_traces::TracesByValue;
 use super::sample::rounded;
@@ -146,7 +147,10 @@ fn response(
 ) -> DifferencesResponse {
     let read: TraceSet = readings.iter().map(|one| one.number).collect();
     let weights = plan.weights(read);
-    let compared = plan.within_roots(&weights);
+    let compared = Sides {
+        weights: plan.within_roots(&weights),
+        starts: plan.traces.iter().map(|one| one.found.start).collect(),
+    };
     let [selected, others] = [Side::Selected, Side::Others].map(|side| ComparedTraces {
         traces: rounded(plan.roots.total(side)),
         read: read
@@ -154,9 +158,7 @@ fn response(
             .filter(|at| plan.traces[*at].side == Some(side))
             .count() as u64,
     });
-    let sizes = compared
-        .each_ref()
-        .map(|side| effective_size(side.iter().copied()));
+    let sizes = compared.all().sizes;
     let explained = readings.iter().filter(|one| one.failure.is_some()).count();
     let has_all_failures = receipt.complete && plan.exact_failures == Some(explained);
     let is_whole = [selected, others]
@@ -168,7 +170,7 @@ fn response(
         others_query: None,
         is_estimate: plan.is_approximate || !(is_whole && receipt.complete),
         read: readings.len() as u64,
-        compared: rounded(compared[Side::Selected as usize].iter().sum()),
+        compared: rounded(compared.weights[Side::Selected as usize].iter().sum()),
         effective_traces: rounded(sizes[0].min(sizes[1])),
         operations: plan.roots.most_selected(narrowing, |root| {
             let own = readings

@@ -10,7 +10,7 @@ use super::super::sample::rounded;
 use super::attributes::{ADDRESS_SEPARATORS, is_symptom};
 use super::excerpt::excerpt;
 use super::narrowing::Narrowing;
-use super::strata::effective_size;
+use super::sides::Sides;
 use super::trace_set::TraceSet;
 use super::value_traces::{Text, TracesByValue};
 use crate::dto::DifferingAttribute;
@@ -37,26 +37,19 @@ struct Difference<'a> {
 }
 
 /// The attributes that are more frequent in the selected traces, the greatest difference first. Attributes that only
-/// say that something failed are last. `sides` has the weights of the traces among the selected ones and the others.
+/// say that something failed are last.
 pub(super) fn ranked(
     values: &TracesByValue,
-    sides: &[Vec<f64>; 2],
+    sides: &Sides,
     narrowing: &Narrowing,
 ) -> Vec<DifferingAttribute> {
-    let totals = sides.each_ref().map(|side| side.iter().sum::<f64>());
-    if totals.iter().any(|total| *total <= 0.0) {
+    let compared = sides.all();
+    if compared.sizes.iter().any(|size| *size <= 0.0) {
         return Vec::new();
     }
-    let sizes = sides
-        .each_ref()
-        .map(|side| effective_size(side.iter().copied()));
-    let compared: TraceSet = (0..sides[0].len())
-        .filter(|at| sides.iter().any(|side| side[*at] > 0.0))
-        .collect();
     let all = values.iter().map(|(text, traces)| {
-        let traces = traces.intersection(compared);
-        let [selected, others] = [0, 1]
-            .map(|side| traces.iter().fold(0.0, |sum, at| sum + sides[side][at]) / totals[side]);
+        let traces = traces.intersection(compared.traces);
+        let [selected, others] = compared.shares(traces);
         Difference {
             text,
             traces,
@@ -64,7 +57,8 @@ pub(super) fn ranked(
             others,
         }
     });
-    let (mut found, mut usual): (Vec<_>, Vec<_>) = all.partition(|one| one.is_clear(sizes));
+    let (mut found, mut usual): (Vec<_>, Vec<_>) =
+        all.partition(|one| one.is_clear(compared.sizes));
     // Chance may let only one of three faulty pods pass the test. Alone it would look like the cause.
     found.sort_by(|one, other| one.rise().total_cmp(&other.rise()));
     let clear = BTreeMap::from_iter(found.iter().map(|one| (one.attribute_key(), one.rise())));
@@ -75,6 +69,7 @@ pub(super) fn ranked(
                 .get(&one.attribute_key())
                 .is_some_and(|rise| one.rise() >= rise * SIBLING_SHARE)
     }));
+    remove_coincidences(&mut found, &usual, sides);
     found.sort_by_cached_key(Difference::rank);
     let rows = folded(&found).into_iter().filter_map(|row| {
         let mut attributes = row.into_iter().map(|one| one.attribute(&usual, narrowing));
@@ -83,6 +78,29 @@ pub(super) fn ranked(
         Some(first)
     });
     rows.collect()
+}
+
+/// Versions, pods and hosts come and go. The values of one key are judged together, because a rollout brings several pods.
+fn remove_coincidences<'a>(
+    found: &mut Vec<Difference<'a>>,
+    usual: &[Difference<'a>],
+    sides: &Sides,
+) {
+    let mut keys = BTreeMap::<_, [TraceSet; 2]>::new();
+    for one in found.iter().filter(|one| one.text.is_of_resource) {
+        let [with_value, _] = keys.entry(one.attribute_key()).or_default();
+        with_value.add_all(one.traces);
+    }
+    for one in found.iter().chain(usual) {
+        let (service, key, is_part) = one.attribute_key();
+        for service in [service, &None] {
+            if let Some([_, with_key]) = keys.get_mut(&(service, key, is_part)) {
+                with_key.add_all(one.traces);
+            }
+        }
+    }
+    keys.retain(|_, [with_value, with_key]| sides.is_coincidence(*with_value, *with_key));
+    found.retain(|one| !keys.contains_key(&one.attribute_key()));
 }
 
 /// Puts each value into the row of the first one with nearly the same traces. A value is named once, for the service in
@@ -183,11 +201,48 @@ fn query(text: &Text) -> String {
 mod tests {
     use std::hash::RandomState;
 
+    use spandrel_model::ids::UnixNanos;
     use spandrel_model::query::Spansets;
 
     use super::super::attributes::distinct_attributes;
     use super::super::test_support::{process, span};
     use super::*;
+
+    /// So many selected traces and then as many others, all of one time.
+    fn halves(each: usize) -> Sides {
+        Sides {
+            weights: [0, 1].map(|side| {
+                (0..2 * each)
+                    .map(|at| f64::from(at / each == side))
+                    .collect()
+            }),
+            starts: vec![UnixNanos(0); 2 * each],
+        }
+    }
+
+    /// The versions that are named if some traces have version 2, and the rest version 1.
+    fn named(sides: &Sides, is_new: impl Fn(usize) -> bool) -> Vec<String> {
+        let (mut values, hasher) = (TracesByValue::default(), RandomState::new());
+        for at in 0..sides.starts.len() {
+            let version = if is_new(at) { "2" } else { "1" };
+            let pieces = [process(&[("service.version", version)], vec![span(&[])])];
+            values.add(at, &distinct_attributes(&pieces, &hasher));
+        }
+        let rows = ranked(&values, sides, &Narrowing(Spansets::default()));
+        rows.into_iter().map(|row| row.value).collect()
+    }
+
+    #[test]
+    fn a_canary_is_not_named_for_coming_at_the_time_of_an_incident() {
+        // All selected traces and 20 of the others are from after the release.
+        let mut sides = halves(70);
+        sides.starts[..90].fill(UnixNanos(1));
+        let harmless = named(&sides, |at| at < 90 && at % 2 == 0);
+        assert!(harmless.is_empty(), "{harmless:?}");
+        let faulty = named(&sides, |at| at < 50 || (70..75).contains(&at));
+        let rolled_out = named(&sides, |at| (3..90).contains(&at));
+        assert_eq!([faulty, rolled_out], [["2"], ["2"]]);
+    }
 
     /// Only the pod that chance had given most of the failures was named.
     #[test]
@@ -202,7 +257,7 @@ mod tests {
             let pieces = [process(&[], vec![span(&[("pod", pod)])])];
             values.add(number, &distinct_attributes(&pieces, &hasher));
         }
-        let sides = [0, 1].map(|side| (0..60).map(|at| f64::from(at / 30 == side)).collect());
+        let sides = halves(30);
         let rows = ranked(&values, &sides, &Narrowing(Spansets::default()));
         assert_eq!(
             Vec::from_iter(rows.iter().map(|row| &row.value)),
@@ -224,7 +279,7 @@ mod tests {
             )];
             values.add(number, &distinct_attributes(&pieces, &hasher));
         }
-        let sides = [0, 1].map(|side| (0..40).map(|at| f64::from(at / 20 == side)).collect());
+        let sides = halves(20);
         let rows = ranked(&values, &sides, &Narrowing(Spansets::default()));
         assert_eq!(
             (rows.len(), &*rows[0].key, rows[0].alike.len()),

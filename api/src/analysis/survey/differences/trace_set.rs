@@ -27,6 +27,10 @@ impl TraceSet {
         Self(std::array::from_fn(|at| self.0[at] & other.0[at]))
     }
 
+    pub(super) fn add_all(&mut self, other: Self) {
+        self.0 = std::array::from_fn(|at| self.0[at] | other.0[at]);
+    }
+
     /// The share of the traces of either set that are in both.
     pub(super) fn overlap(self, other: Self) -> f64 {
         let both = self.intersection(other).len();
