@@ -109,12 +109,12 @@ test("the address holds the periods that are chosen or dragged", () =>
     assert.deepEqual([time("baselineTo"), time("to")], [time("from"), time("from") + PERIOD_MS]);
   }));
 
-test("a slow hop leads to the operation of its callee, and a vanished operation to its calls", () =>
+test("a slow hop leads to the charts of its caller, and a vanished operation to its calls", () =>
   stage.withPage(async (page) => {
     await page.goto(`/explain?from=${at(-19)}&to=${at(-18)}`);
     const cause = page.getByText("gate: the hop from gate to GET /left").locator("..");
-    const href = await cause.getByText("Charts of the operation").getAttribute("href");
-    assert.match(href, /service=left&name=GET\+\/left&/);
+    const href = await cause.getByText("Charts of the caller").getAttribute("href");
+    assert.match(href, /\/services\/gate\?/);
     await page.getByLabel("Root operations").getByRole("link", { name: "sweep" }).click();
     await page.getByText(`${TRACES} calls, `).waitFor();
   }));

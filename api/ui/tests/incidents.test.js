@@ -108,6 +108,7 @@ incident(
     const grouped = await link(changes(page), "Group by customer.id").getAttribute("href");
     await assertExampleShows(page);
     await page.getByText(new RegExp(`Failed first in .*${exception}`)).waitFor();
+    assert.match(grouped, /from=.*&to=/);
     await page.goto(grouped);
     await page.getByRole("list", { name: "Failures" }).getByText(exception).waitFor();
     const failing = rows(page, "Groups").filter({ has: page.locator(".failing") });

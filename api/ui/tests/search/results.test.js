@@ -55,6 +55,14 @@ test("slow traces are slow for their own operation, and a saved search keeps ord
     assert.equal(await traces(page).getByRole("cell", { name: MARKUP }).count(), 5);
   }));
 
+test("a difference is grouped within its service", () =>
+  stage.withPage(async (page) => {
+    await page.goto("/");
+    await page.getByRole("button", { name: "Group by the plan" }).click();
+    await page.getByRole("heading", { level: 1, name: "shop" }).waitFor();
+    await page.getByRole("row", { name: /^free 115 0 %/ }).waitFor();
+  }));
+
 test("a click on a difference or a group keeps the other traces to compare with", () =>
   stage.withPage(async (page) => {
     await page.goto("/");

@@ -68,7 +68,7 @@ function columns(kind, first, { read, traces, withDropped }) {
     const slow = element(
       "a",
       { href: spanAddress(example.traceId, example.spanId, example.kind) },
-      "slowest",
+      read === traces ? "slowest" : "slow one",
     );
     return element("span", { class: "traces" }, slow, all);
   };

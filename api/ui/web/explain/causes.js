@@ -3,7 +3,7 @@
 import { address, parameters } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
-import { during, groupsPage, operationPage, serviceLink } from "../lib/links.js";
+import { during, groupsPage, operationPage, serviceLink, servicePage } from "../lib/links.js";
 import { spanAddress } from "../lib/span.js";
 
 /** @param {import("./types.js").Explanation} answer */
@@ -33,6 +33,8 @@ function described(cause, answer) {
   const key = attributes.at(0)?.key;
   const isNamed = operation !== "(new or rare operations)";
   const owner = cause.callee ?? service;
+  // The spans of a callee show nothing of a slow hop.
+  const caller = cause.callee && (owner === service ? cause.peer : service);
   const targets = {
     "Open a trace": example && spanAddress(example.traceId, example.spanId, example.kind),
     "Its last traces":
@@ -43,9 +45,14 @@ function described(cause, answer) {
       example &&
       baselineExample &&
       address("/compare", { a: baselineExample.traceId, b: example.traceId }),
-    [`Group by ${oneLine(key ?? "")}`]: key && isNamed && groupsPage(owner, operation, key),
+    [`Group by ${oneLine(key ?? "")}`]:
+      key && isNamed && groupsPage(owner, operation, key, { from, to }),
+    "Charts of the caller": caller && servicePage(caller),
     "Charts of the operation":
-      isNamed && parameters().get("name") !== operation && operationPage(owner, operation),
+      !caller &&
+      isNamed &&
+      parameters().get("name") !== operation &&
+      operationPage(owner, operation),
   };
   const links = Object.entries(targets).map(([text, href]) =>
     href ? element("a", { href }, text) : null,

@@ -79,7 +79,7 @@ export function callTree(all) {
     "Calls",
     "Failed",
     "Time",
-    all[0].before ? "Before and after" : "No earlier traces",
+    all[0].before ? "Before and after" : "Time as a bar",
     "Waited for",
     "Change",
   ];
@@ -97,7 +97,9 @@ export function callTree(all) {
  */
 function callLine(row, twist, most, hasBaseline) {
   twist.style.marginInlineStart = `${INDENT_PIXELS * Math.min(row.depth, MOST_INDENTED)}px`;
-  const detail = row.statement ?? (row.peer && `(${row.peer})`);
+  const verb = `${row.operation} `;
+  const statement = row.statement?.slice(row.statement.startsWith(verb) ? verb.length : 0);
+  const detail = statement ?? (row.peer && `(${row.peer})`);
   const name = row.isGap
     ? ["hop to ", serviceLink(row.peer ?? "")]
     : [...placeLinks(row.service, row.operation), detail && foreign(` ${oneLine(detail)}`, "soft")];

@@ -39,11 +39,12 @@ export async function drawGroups(place, question, regroup) {
   try {
     const { groups, spans, field, isElsewhere, narrowing, unnamed, answers } =
       await countGroups(question);
-    const notes = new Set([
+    const subject =
       groups.length === 0
         ? "No stored span of these traces has this attribute."
         : isElsewhere &&
-          "Other spans of the same traces have this attribute, so the figures are theirs.",
+          "These spans lack the attribute. The figures are those of the spans that have it in the same traces.";
+    const notes = new Set([
       narrowing && "This attribute has too many values, so only the most frequent are listed.",
       unnamed > 0 &&
         `The list lacks ${counted(unnamed, "frequent value")} that no query can name, such as an empty list or a very long text.`,
@@ -74,11 +75,9 @@ export async function drawGroups(place, question, regroup) {
     };
     const table =
       groups.length > 0 ? sortedTable("Groups", columns(search), groups, "groups") : null;
-    fill(
-      body,
-      ...[...notes].map((text) => (text ? element("p", { class: "soft" }, prose(text)) : null)),
-      table,
-    );
+    const note = (/** @type {string | false | null} */ text) =>
+      text ? element("p", { class: "soft" }, prose(text)) : null;
+    fill(body, note(subject), table, ...[...notes].map(note));
   } catch (error) {
     if (!question.signal.aborted)
       fill(body, element("p", { class: "error" }, prose(sentence(message(error)))));

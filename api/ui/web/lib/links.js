@@ -47,9 +47,10 @@ export function placeLinks(service, name, isFolded) {
  * @param {string} service
  * @param {string} name
  * @param {string} key
+ * @param {Record<string, string>} [range]
  */
-export const groupsPage = (service, name, key) =>
-  address("/operation", { service, name, groupBy: key });
+export const groupsPage = (service, name, key, range) =>
+  address("/operation", { service, name, groupBy: key, ...range });
 
 /**
  * Gives links another time range than that of this page.

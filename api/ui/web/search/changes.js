@@ -54,8 +54,8 @@ async function described(answer) {
   const causes =
     answer.causes.length > 0 ? (await import("../explain/causes.js")).causeItems(answer) : [];
   const { period, baseline, verdict, isOver, alsoUnusual } = answer;
-  const [now, before] = [period, baseline].map(
-    ({ from, to }) => `${minute(from)} to ${minute(to)}`,
+  const [now, before] = [period, baseline].map(({ from, to }) =>
+    minute(from) === minute(to) ? `a part of ${minute(to)}` : `${minute(from)} to ${minute(to)}`,
   );
   const times = {
     from: period.from,

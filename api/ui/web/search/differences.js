@@ -53,7 +53,7 @@ export function drawSelection(distribution, selected, select) {
  * @param {Differences} answer
  * @param {string} choice of the selected traces
  * @param {Narrow} narrow
- * @param {(key: string) => void} group
+ * @param {(difference: Difference) => void} group
  */
 export function drawDifferences(answer, choice, narrow, group) {
   const place = byId("differences");
@@ -64,7 +64,9 @@ export function drawDifferences(answer, choice, narrow, group) {
     const none =
       (answer.effectiveTraces ?? 0) < ENOUGH_TRACES
         ? "There are too few traces to compare. Try a longer time range, or “Dropped traces too”."
-        : "No attribute sets these traces apart from the others.";
+        : answer.operations.length > 1
+          ? "No attribute sets these traces apart as a whole. Click on a root operation to compare it alone."
+          : "No attribute sets these traces apart from the others.";
     fill(
       place,
       element("h3", { class: "head" }, "What differs"),
@@ -120,7 +122,7 @@ function basis({ selected, others, compared, isEstimate, failures }, choice) {
 /**
  * @param {Difference} difference
  * @param {Narrow} narrow
- * @param {(key: string) => void} group
+ * @param {(difference: Difference) => void} group
  * @param {HTMLElement | null} fold
  */
 function row(difference, narrow, group, fold) {
@@ -151,7 +153,7 @@ function row(difference, narrow, group, fold) {
             type: "button",
             class: "action fold",
             "aria-label": `Group by ${oneLine(key)}`,
-            click: () => group(key),
+            click: () => group(difference),
           },
           "Group by",
         ),

@@ -6,6 +6,7 @@ import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, prose } from "../lib/dom.js";
 import { dayOf, sentence, timeOfDay, ZONE } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
+import { servicePage } from "../lib/links.js";
 import { fromArchives, missing } from "../lib/receipt.js";
 import { scopeButton } from "../lib/scope.js";
 import { drawCauses } from "./causes.js";
@@ -154,7 +155,11 @@ export class Traces {
       answer,
       selected,
       (q) => narrow(q, selected === "outliers" ? "all" : selected),
-      (groupBy) => this.page.change({ groupBy }),
+      // Other services may have a version or a pod of the same name.
+      ({ key: groupBy, service }) =>
+        service && !own && groupBy !== "service.name"
+          ? location.assign(servicePage(service, { groupBy }))
+          : this.page.change({ groupBy }),
     );
   }
 
