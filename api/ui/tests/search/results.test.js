@@ -15,10 +15,10 @@ const requests = (length, of) =>
     startMs: START_MS + at,
     ...of(at),
   }));
-const request = (name, durationMs, plan) => ({
+const request = (name, durationMs, plan, more) => ({
   name,
   durationMs,
-  attributes: { "the plan": plan },
+  attributes: { "the plan": plan, ...more },
 });
 
 /** They are slow for their operation, but faster than every report. */
@@ -32,7 +32,7 @@ const stage = setStage({
   spans: [
     ...slow,
     ...requests(95, () => request("GET /cart", 10, "free")),
-    ...requests(20, () => request("GET /report", 3000, "free")),
+    ...requests(20, (number) => request("GET /report", 3000, "free", { number })),
     ...requests(3, () => ({ name: "half", parentSpanId: "00000000000000ff" })),
     ...staged,
   ],
@@ -61,6 +61,18 @@ test("a difference is grouped within its service", () =>
     await page.getByRole("button", { name: "Group by the plan" }).click();
     await page.getByRole("heading", { level: 1, name: "shop" }).waitFor();
     await page.getByRole("row", { name: /^free 115 0 %/ }).waitFor();
+  }));
+
+test("the caveats of a long list of groups are not scrolled out of sight", () =>
+  stage.withPage(async (page) => {
+    await page.route(/query\/series/, async (route) => {
+      const answer = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...answer, hints: ["one", "two", "three", "four"] } });
+    });
+    await page.goto("/?groupBy=number");
+    const [all, last] = [page.locator("#groups"), page.getByText("Four.")];
+    const bottom = ({ y, height }) => y + height;
+    assert.ok(bottom(await last.boundingBox()) <= bottom(await all.boundingBox()));
   }));
 
 test("a click on a difference or a group keeps the other traces to compare with", () =>
