@@ -107,7 +107,8 @@ pub struct MapResponse {
     pub edges: Vec<MapEdge>,
     /// There were more edges than the answer has.
     pub is_cut: bool,
-    /// Sentences about services that join several namespaces or environments, or whose spans were sampled before they were sent.
+    /// Sentences about services that join several namespaces or environments, or whose spans were sampled before they were sent,
+    /// and about calls whose address is unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
     /// The range that was read, and the periods that may lack counts.

@@ -216,6 +216,26 @@ async fn the_map_is_the_same_by_both_protocols() {
     assert_eq!(asked().as_deref(), Some("pay"));
 }
 
+/// Beside a node of 0.2, which counts no ports, two services seemed to share a third host.
+#[tokio::test]
+async fn the_map_says_that_the_address_of_some_calls_is_unknown() {
+    for (other, hints) in [("", 1), (":9443", 0)] {
+        let mut counts = FakeCounts::default();
+        for address in [":8443", other] {
+            let mut edge = edge(
+                (NodeType::Service, "pay"),
+                (NodeType::External, "psp"),
+                &[2],
+            );
+            edge.to.address = address.to_owned();
+            counts.map.edges.push(edge);
+        }
+        let map = node_with(counts).await.get("/v1/services/map").await.json();
+        let found = map["hints"].to_string();
+        assert_eq!(found.matches("calls to psp").count(), hints, "{map}");
+    }
+}
+
 #[tokio::test]
 async fn namespaces_and_environments_are_the_same_by_both_protocols() {
     let mut counts = FakeCounts {

@@ -3,6 +3,8 @@
 pub(crate) mod counted;
 mod layout;
 
+use std::collections::BTreeSet;
+
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::limits::EXPORT_DELAY_NANOS;
@@ -116,14 +118,31 @@ impl From<MapAnswer> for dto::MapResponse {
             row: place.row,
         };
         let placed = layout::places(&answer.edges).into_iter();
+        let nodes = Vec::from_iter(placed.map(node));
         Self {
-            nodes: placed.map(node).collect(),
+            hints: answer
+                .hints
+                .into_iter()
+                .chain(unknown_address(&nodes))
+                .collect(),
+            nodes,
             edges: answer.edges.iter().map(edge).collect(),
             is_cut: answer.is_cut,
-            hints: answer.hints,
             receipt: answer.receipt.into(),
         }
     }
+}
+
+/// A node without an address looks like one more beside those of its name that have one.
+fn unknown_address(nodes: &[dto::MapNode]) -> Option<String> {
+    let (with, without): (Vec<_>, Vec<_>) = nodes.iter().partition(|it| it.address.is_some());
+    let with = BTreeSet::from_iter(with.iter().map(|it| (&it.r#type, &it.name)));
+    let mut names = without.iter().map(|it| (&it.r#type, &it.name));
+    let (_, name) = names.find(|it| with.contains(it))?;
+    Some(format!(
+        "the address of some calls to {name} is unknown, because they name none or version 0.2 has counted them: they are \
+         shown apart, but may have gone to any of that name"
+    ))
 }
 
 fn edge(edge: &MapEdge) -> dto::MapEdge {
