@@ -138,6 +138,7 @@ impl Record {
             small => self.change_of_release(key, bar).or(small),
         };
         let mut changes = Vec::from_iter(self.suspect_keys().filter_map(change));
+        changes.retain(|one| !self.is_rebalanced(one));
         keep_large(&mut changes);
         let by_place = changes.chunk_by(|one, other| one.key.0 == other.key.0);
         let renamed = BTreeSet::from_iter(
@@ -254,13 +255,8 @@ impl Record {
             },
         ));
         if is_of_children {
-            let (children, process) = (self.all((place, measure)), |one: &Observation| {
-                (one.trace, one.sets[0])
-            });
             for parent in sides.iter_mut().flatten() {
-                parent.sum = children
-                    .binary_search_by_key(&process(parent), process)
-                    .map_or(0.0, |at| children[at].sum);
+                parent.sum = self.children_of(parent, (place, measure));
             }
         }
         if self.places[place].role == Role::Send
@@ -281,6 +277,14 @@ impl Record {
                 .for_each(|side| side.retain(|one| nanos_to_ms(age(one)) >= least_age));
         }
         sides
+    }
+
+    /// The number of calls that a key counts below the spans of an observation.
+    pub(super) fn children_of(&self, parent: &Observation, key: Key) -> f64 {
+        let (children, process) = (self.all(key), |one: &Observation| (one.trace, one.sets[0]));
+        children
+            .binary_search_by_key(&process(parent), process)
+            .map_or(0.0, |at| children[at].sum)
     }
 
     fn means(&self, key: Key) -> [f64; 2] {

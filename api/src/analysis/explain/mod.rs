@@ -9,6 +9,7 @@
 //! baseline first.
 
 mod answer;
+mod balancing;
 mod blame;
 mod canary;
 mod carriers;

@@ -134,6 +134,7 @@ impl Record {
             .iter()
             .take(MOST_FAINT)
             .filter_map(of_carrier)
+            .filter(|one| !self.is_rebalanced(one))
             .collect()
     }
 

@@ -119,3 +119,20 @@ fn the_example_of_retries_is_a_request_that_has_failed() {
     let id = u128::from_str_radix(&cause.example.as_ref().unwrap().trace_id, 16).unwrap();
     assert_eq!(id % 10, 1);
 }
+
+/// Each address counted alone, so a load balancer's choice looked like more calls to one and fewer to another.
+#[test]
+fn calls_that_move_between_the_addresses_of_a_service_are_no_change() {
+    let to = |pod: u64| {
+        let host = ["prices-a", "prices-b", "prices-c"][pod as usize];
+        call(1, prices(30)).tag("server.address", host)
+    };
+    let moved = explained(|number, is_later| shop([to(number % pick(is_later, 1, 3))]));
+    assert_eq!((&*moved.verdict, moved.hints), ("unchanged", Vec::new()));
+    let doubled = explained(|number, is_later| {
+        shop(Vec::from_iter(
+            (0..pick(is_later, 2, 1)).map(|turn| to((number + turn) % 2)),
+        ))
+    });
+    check(&doubled, &["orders more_calls", "orders more_calls"]);
+}

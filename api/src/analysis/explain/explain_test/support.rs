@@ -140,6 +140,7 @@ pub(super) fn check(answer: &Explanation, expected: &[&str]) {
 
 impl Work {
     pub(super) fn tag(mut self, key: &'static str, value: impl ToString) -> Self {
+        self.tags.retain(|(known, _)| *known != key);
         self.tags.push((key, value.to_string()));
         self
     }
