@@ -208,7 +208,7 @@ impl Chooser<'_> {
             period,
             self.budget.half(),
         );
-        matches!(counted.await, Ok((0, _)))
+        matches!(counted.await, Ok((Some(0), _)))
     }
 
     /// Whether the kept traces are fair without the conditions, or stand for most of the spans that were counted before sampling.
@@ -223,7 +223,8 @@ impl Chooser<'_> {
             .values()
             .flatten()
             .map(|one| one.sent * f64::from(one.span_count));
-        Ok(self.is_fair(&kept) || spans.sum::<f64>() >= LEAST_KEPT_SHARE * counted as f64)
+        Ok(self.is_fair(&kept)
+            || counted.is_some_and(|all| spans.sum::<f64>() >= LEAST_KEPT_SHARE * all as f64))
     }
 
     async fn draw(
@@ -315,14 +316,15 @@ fn stored_size(traces: &[SampledTrace]) -> f64 {
     sum(|one| one.sent).powi(2) / sum(|one| one.sent * one.sent / one.stored).max(f64::MIN_POSITIVE)
 }
 
-/// The spans that were counted before sampling, and the range to which the counts have widened the period.
+/// The spans that were counted before sampling, and the range to which the counts have widened the period. The number
+/// is `None` if incomplete counts have no spans, because a missing node may have them all.
 pub(super) async fn counted_spans(
     query: &dyn Query,
     tenant: &TenantId,
     service: Option<(&str, &ScopeInput)>,
     period: &Period,
     budget: Budget,
-) -> Result<(u64, Period), PortError> {
+) -> Result<(Option<u64>, Period), PortError> {
     let (service, scope) = service.unzip();
     let ScopeInput {
         environment,
@@ -337,8 +339,9 @@ pub(super) async fn counted_spans(
         ..StatisticsInput::default()
     };
     let counts = statistics(query, tenant.clone(), input).await?;
+    let spans = counts.series.iter().map(|one| one.tally.calls()).sum();
     Ok((
-        counts.series.iter().map(|one| one.tally.calls()).sum(),
+        (spans > 0 || counts.receipt.is_complete()).then_some(spans),
         counts.receipt.from..counts.receipt.to,
     ))
 }

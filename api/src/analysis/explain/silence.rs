@@ -135,8 +135,11 @@ async fn quiet_end(probe: Probe<'_>, service: &str, scope: &ScopeInput) -> Optio
         probe.budget,
     )
     .await;
-    match counted.ok().filter(|(_, range)| *range == inner) {
-        Some((0, _)) => Some(quiet),
+    match counted
+        .ok()
+        .and_then(|(spans, range)| spans.filter(|_| range == inner))
+    {
+        Some(0) => Some(quiet),
         // The dropped traces that were counted may have expired.
         Some(_) => after_newest(probe)
             .await

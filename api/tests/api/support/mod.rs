@@ -98,10 +98,10 @@ pub struct Fake {
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
-    /// The reason for which surveys lack some dropped traces.
-    pub gap_in_drops: Option<String>,
     /// The reason that a search gives for their absence.
     pub lost_drops: &'static str,
+    /// The reason for which surveys lack some dropped traces.
+    pub gap_in_drops: Option<String>,
     pub may_lack_drops: bool,
     pub access: Arc<FakeAccess>,
     /// The authors of changes.
