@@ -2,9 +2,9 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::search::TraceState;
-use spandrel_model::services::StatisticsSeries;
+use spandrel_model::services::{Minute, StatisticsSeries, StepValues};
 
 use crate::support::stock::{END, Stock, Stored, stored};
 use crate::support::{Fake, Node};
@@ -364,20 +364,21 @@ async fn explained(dropped_since: u64) -> Value {
     explained_with_counts(fake, 1_200).await
 }
 
+fn series_of(steps: Vec<StepValues>) -> StatisticsSeries {
+    StatisticsSeries {
+        service: "shop".to_owned(),
+        operation: None,
+        kind: None,
+        version: None,
+        namespace: None,
+        environment: None,
+        tally: Default::default(),
+        steps,
+    }
+}
+
 async fn explained_with_counts(mut fake: Fake, spans: usize) -> Value {
-    let (counts, mut series) = (
-        &mut fake.counts.statistics,
-        StatisticsSeries {
-            service: "shop".to_owned(),
-            operation: None,
-            kind: None,
-            version: None,
-            namespace: None,
-            environment: None,
-            tally: Default::default(),
-            steps: Vec::new(),
-        },
-    );
+    let (counts, mut series) = (&mut fake.counts.statistics, series_of(Vec::new()));
     (0..spans).for_each(|_| series.tally.record(1, false));
     (counts.series, counts.receipt.to) = (vec![series], UnixNanos(END + 1));
     Node::start(fake)
@@ -389,15 +390,21 @@ async fn explained_with_counts(mut fake: Fake, spans: usize) -> Value {
 
 #[tokio::test]
 async fn a_time_without_spans_lacks_no_dropped_traces() {
-    for spans in [0, 1_200] {
-        let fake = Fake {
+    for (spans, gap_in_counts, is_idle) in [
+        (0, None, true),
+        (1_200, None, false),
+        (0, Some("a node is down".to_owned()), false),
+    ] {
+        let mut fake = Fake {
             stock: Some(Stock::new(Vec::new())),
             gap_in_drops: Some("a node has joined".to_owned()),
             ..Fake::default()
         };
+        let counted = &mut fake.counts.statistics.receipt;
+        counted.add_reasons(NodeId(2), gap_in_counts);
         let answer = explained_with_counts(fake, spans).await;
-        assert_eq!(answer["isBiased"] == true, spans > 0, "{answer}");
-        assert_eq!(answer["receipt"]["complete"], spans == 0, "{answer}");
+        assert_eq!(answer["isBiased"] == true, !is_idle, "{answer}");
+        assert_eq!(answer["receipt"]["complete"], is_idle, "{answer}");
     }
 }
 
@@ -519,4 +526,32 @@ async fn the_traces_lead_to_failures_of_the_last_minutes() {
     );
     let seconds = answer["period"]["traces"].as_u64().unwrap();
     assert!(seconds.abs_diff(600) < 120, "{answer}");
+}
+
+/// An unrelated failure had begun the run of the counts, and the answer gave its time.
+#[tokio::test]
+async fn the_traces_correct_an_onset_that_the_counts_put_too_early() {
+    let traces = (0..7_200).map(|second| {
+        let one = stored(second, u64::from(second) * 1_000, 30);
+        if second < 300 && second % 3 == 0 {
+            one.failed()
+        } else {
+            one
+        }
+    });
+    let mut fake = Fake {
+        stock: Some(Stock::new(traces.collect())),
+        ..Fake::default()
+    };
+    let steps = (0..120).map(|minute| StepValues {
+        calls: 60,
+        errors: if minute < 111 { 0 } else { 20 },
+        p95_ms: Some(30.0),
+    });
+    let counts = &mut fake.counts.statistics;
+    (counts.series, counts.step_minutes) = (vec![series_of(steps.collect())], Some(1));
+    counts.receipt.from = UnixNanos(END - 120 * Minute::NANOS);
+    let answer = ask(&Node::start(fake).await, "explain", "findOnset=true").await;
+    let seconds = answer["period"]["traces"].as_u64().unwrap();
+    assert!(seconds.abs_diff(300) < 30, "{answer}");
 }

@@ -53,3 +53,29 @@ fn a_sharp_change_begins_with_its_first_trace() {
         assert!((start..start + 4).contains(&from), "{from}");
     }
 }
+
+#[test]
+fn failures_do_not_begin_with_an_unrelated_one() {
+    let found = suggested(|number, second| {
+        let is_new = second >= 450 && number % 20 == 0;
+        let is_unrelated = (420..450).contains(&second) && number % 50 == 0;
+        let server = prices(30).failing(is_new || is_unrelated);
+        if server.is_error {
+            server.tag("error.type", pick(is_new, "KeyError", "TimeoutError"))
+        } else {
+            server
+        }
+    });
+    assert_eq!(found.map(|[start, _]| start / 10), Some(45), "{found:?}");
+}
+
+/// All requests of one rare customer had failed, which looked clearer than the failures of everyone.
+#[test]
+fn trouble_for_all_does_not_begin_when_one_customer_returns() {
+    let found = suggested(|number, second| {
+        let is_rare = !(300..540).contains(&second) && number % 4 == 1;
+        let server = prices(30).failing(second >= 450 && (is_rare || number % 2 == 0));
+        server.tag("customer.id", pick(is_rare, "rare", "busy"))
+    });
+    assert_eq!(found.map(|[start, _]| start / 10), Some(45), "{found:?}");
+}

@@ -5,6 +5,7 @@ mod counts;
 mod traces;
 
 use spandrel_model::error::PortError;
+use spandrel_model::services::Minute;
 
 use super::{AFTER, BEFORE, Compared, Comparer, ExplainRequest};
 use crate::analysis::budget::Budget;
@@ -13,6 +14,8 @@ use crate::input::time::Instant;
 
 /// The percent of the time limit for the counts.
 const COUNTS_PERCENT: u32 = 10;
+/// Trouble may begin at the end of the first minute that stands out, and show in the traces a little later.
+const LATE_NANOS: u64 = 3 * Minute::NANOS / 2;
 
 impl Comparer<'_> {
     /// Explains the time of the trouble, or else the requested periods.
@@ -51,9 +54,14 @@ impl Comparer<'_> {
                 answer, suggested, ..
             } = self.compare(moved(periods), budget.half()).await?;
             if !answer.causes.is_empty() || !is_onset && answer.has_stopped {
-                // The counts may notice a slight change late, and then the baseline has its beginning.
-                let earlier = suggested.filter(|[_, it]| is_greatest && it.start < usual_until);
-                let better = self.improve(&answer, earlier.map(moved), budget).await;
+                // The counts may notice a slight change late, and then the baseline has its beginning. They know no
+                // messages, so they may also begin with an unrelated failure.
+                let has_failures = answer.causes.first().is_some_and(|it| it.kind == "errors");
+                let truer = suggested.filter(|[_, it]| {
+                    is_greatest && it.start < usual_until
+                        || is_onset && has_failures && it.start.since(start) > LATE_NANOS
+                });
+                let better = self.improve(&answer, truer.map(moved), budget).await;
                 return Ok(placed(better.unwrap_or(answer), is_onset));
             }
         }

@@ -20,6 +20,8 @@ const LEAST_NANOS: u64 = 2 * Minute::NANOS;
 const USUAL_PARTS: usize = 8;
 /// A period is worth a comparison of its own if its bounds move by one of so many parts of the requested one.
 const MOVED_PARTS: u64 = 10;
+/// The time of one message is preferred by this factor, because that of all failures may begin with an unrelated one.
+const MESSAGE_ADVANTAGE: f64 = 1.15;
 
 /// A time in which a measure is worse than before, by so many standard errors.
 struct Lead {
@@ -76,7 +78,11 @@ impl Record {
         let mut look_at =
             |sides: &_, bar| leads.extend(self.lead(key, sides, bar, asked, least_nanos));
         look_at(&all, Bar::LEAD);
-        if let Some(value) = cause.and_then(|it| it.canary) {
+        let carrier = cause.and_then(|it| {
+            it.canary
+                .or_else(|| self.carriers(it, &self.compared(key)).first().copied())
+        });
+        if let Some(value) = carrier {
             let own = |side: &Vec<Observation>| {
                 side.iter()
                     .copied()
@@ -86,14 +92,18 @@ impl Record {
             look_at(&all.each_ref().map(own), Bar::LEAD);
         }
         if matches!(key.1, Measure::Time | Measure::Failed) {
-            for kind in kinds {
+            // A customer who shares the trouble of all may have noticed it late.
+            let is_suspect = |kind: &&Canary| cause.is_none() || carrier == Some(kind.value);
+            for kind in kinds.iter().filter(is_suspect) {
                 look_at(&kind.narrow(&all), Bar::KIND);
             }
         }
         if key.1 == Measure::Failed {
-            for sides in self.by_message(key) {
-                look_at(&sides, Bar::LEAD);
-            }
+            let of_message = |sides| self.lead(key, &sides, Bar::LEAD, asked, least_nanos);
+            leads.extend(self.by_message(key).filter_map(of_message).map(|it| Lead {
+                errors: it.errors * MESSAGE_ADVANTAGE,
+                ..it
+            }));
         }
         leads
     }
@@ -121,7 +131,9 @@ impl Record {
             && during.errors_from(&since, key.1.scale()) >= CERTAIN;
         let errors = self.errors_between(key, [&before, &during]);
         // The comparison reads more sessions of that time, so they need not be certain yet.
-        let is_clear = errors >= LIKELY && during.errors_from(&before, key.1.scale()) >= CERTAIN;
+        let is_clear = errors >= LIKELY
+            && during.errors_from(&before, key.1.scale()) >= CERTAIN
+            && during.len() >= Bar::KIND.canary_traces;
         (change.is_large() && is_clear).then(|| Lead {
             period: time(run.start)..if is_over { time(run.end) } else { asked.end },
             errors,
