@@ -123,7 +123,9 @@ fn render(answer: &Explanation, tree: &[CallRow], colour: Colour) -> String {
         .also_unusual
         .map(|both| both.map(|at| format_second(at.0)))
     {
-        text += &format!("another time looks unusual too: --from {from} --to {to}\n");
+        text += &format!(
+            "the counts also stand out at another time, which was not compared: --from {from} --to {to}\n"
+        );
     }
     if answer.period.with_dropped {
         text += "dropped traces were read too; a search finds those with --include-dropped\n";

@@ -58,9 +58,31 @@ test("an incident that has ended says so, and hides neither a later one nor the 
       await page.goto(`/?namespace=${namespace}&from=${at(from)}&to=${at(to)}`);
       await page.getByRole("heading", { name }).waitFor();
       if (namespace) continue;
-      await page.getByText("looks unusual too").getByRole("link").click();
+      await page
+        .getByText(/^Something also changed .* in money/)
+        .getByRole("link")
+        .click();
       await page.getByRole("heading", { name: "GET / fails in 100 %" }).waitFor();
     }
+  }));
+
+// A minute without requests to a rare operation was named, and its link led to "Nothing has changed".
+test("another time is not named if only its counts stand out", () =>
+  stage.withPage(async (page) => {
+    page.setDefaultTimeout(60_000);
+    const alsoUnusual = [at(-8), at(-6)];
+    const withOtherTime = async (route) =>
+      route.fulfill({ json: { ...(await (await route.fetch()).json()), alsoUnusual } });
+    await page.route(/v1\/explain/, withOtherTime, { times: 1 });
+    const asksForIt = (request) => new URL(request.url()).searchParams.get("to") === at(-6);
+    const compared = page.waitForEvent("requestfinished", asksForIt);
+    await page.goto(`/?namespace=shop&from=${at(-15)}&to=${at(0)}`);
+    await compared;
+    await page.evaluate(() => new Promise(requestIdleCallback));
+    assert.doesNotMatch(
+      await page.getByRole("region", { name: "What changed" }).innerText(),
+      /also/,
+    );
   }));
 
 test("a namespace has only its own calls and cost, but is grouped and narrowed by its callers", () =>

@@ -1,10 +1,12 @@
 // The first thing on the first page: what has changed in its time range, or that nothing did.
 
-import { address } from "../lib/address.js";
+import { address, scope } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { byId, element, fill, foreign, oneLine, prose } from "../lib/dom.js";
 import { counted, dayAndTime, dayOf, sentence, ZONE } from "../lib/format.js";
 import { missing } from "../lib/receipt.js";
+
+/** @typedef {import("../explain/types.js").Explanation} Explanation */
 
 export class Changes {
   constructor() {
@@ -32,8 +34,8 @@ export class Changes {
     this.asked = String(range);
     this.running = new AbortController();
     const { signal } = this.running;
-    const path = address("/v1/explain", { ...Object.fromEntries(range), findOnset: "true" });
-    const parts = await ask(path, { signal })
+    const explaining = explain(Object.fromEntries(range), signal);
+    const parts = await explaining
       .then(described)
       .catch((error) => [
         element("h2", {}, "The search for changes has failed."),
@@ -41,6 +43,13 @@ export class Changes {
       ]);
     if (signal.aborted) return;
     fill(this.place, ...parts);
+    await this.addLosses(signal);
+    const other = await explaining.then((it) => otherIncident(it, signal)).catch(() => null);
+    if (other && !signal.aborted) this.place.append(other);
+  }
+
+  /** @param {AbortSignal} signal */
+  async addLosses(signal) {
     /** @type {import("../limits/main.js").Tenant | null} */
     const tenant = await ask(address("/v1/tenant"), { signal }).catch(() => null);
     if (!tenant?.failedTracesOverBudget) return;
@@ -49,11 +58,15 @@ export class Changes {
   }
 }
 
-/** @param {import("../explain/types.js").Explanation} answer */
+/** @type {(range: Record<string, string>, signal: AbortSignal) => Promise<Explanation>} */
+const explain = (range, signal) =>
+  ask(address("/v1/explain", { ...range, findOnset: "true" }), { signal });
+
+/** @param {Explanation} answer */
 async function described(answer) {
   const causes =
     answer.causes.length > 0 ? (await import("../explain/causes.js")).causeItems(answer) : [];
-  const { period, baseline, verdict, isOver, alsoUnusual } = answer;
+  const { period, baseline, verdict, isOver } = answer;
   const [now, before] = [period, baseline].map(({ from, to }) =>
     minute(from) === minute(to) ? `a part of ${minute(to)}` : `${minute(from)} to ${minute(to)}`,
   );
@@ -81,21 +94,36 @@ async function described(answer) {
       element("p", { class: "soft" }, `${title}Compared ${now} with ${before} ${ZONE}. `, details),
     ),
     element("ol", { class: "causes" }, ...causes),
-    alsoUnusual ? otherTime(alsoUnusual) : null,
     ...[answer.receipt.complete ? null : missing(answer.receipt), ...doubts].map(
       (text) => text && element("p", { class: "soft" }, prose(text)),
     ),
   ];
 }
 
-/** @param {string[]} times */
-function otherTime([from, to]) {
+/**
+ * Counts also stand out by chance, so another time is named only if its own page has a cause.
+ * @param {Explanation} answer
+ * @param {AbortSignal} signal
+ */
+async function otherIncident({ alsoUnusual }, signal) {
+  if (!alsoUnusual) return null;
+  const [from, to] = alsoUnusual;
+  const [cause] = (await explain({ ...scope(), from, to }, signal)).causes;
+  if (!cause) return null;
   const link = element(
     "a",
     { href: address("/", { from, to }) },
     `${minute(from)} to ${minute(to)}`,
   );
-  return element("p", {}, "The time from ", link, " looks unusual too.");
+  return element(
+    "p",
+    {},
+    "Something also changed from ",
+    link,
+    " in ",
+    foreign(oneLine(cause.service)),
+    ".",
+  );
 }
 
 /** @param {string} instant */
