@@ -69,6 +69,13 @@ fn the_command_answers_the_questions_of_the_manual() {
         drawn.contains(trace_id) && drawn.contains("api-gateway"),
         "{drawn}"
     );
+    // The command sent the node's reading, in which the number had become `500ns`.
+    for typed in ["{ duration > 500 }", "{ duration > 500 } | rate()"] {
+        let (alone, _) = succeeds(&mut query(&[typed]));
+        assert!(alone.contains("without a unit"), "{alone}");
+        let (_, joined) = succeeds(&mut query(&[typed, "--service", "api-gateway"]));
+        assert!(joined.contains("duration > 500ns"), "{joined}");
+    }
     let (series, _) = succeeds(&mut query(&["{} | rate() by (kind)", "--step", "1m"]));
     assert!(
         series.contains("\nserver ") && series.contains("per second in steps of 1m"),

@@ -30,10 +30,8 @@ pub(super) async fn run(args: QueryArgs) -> anyhow::Result<()> {
     options.slowest_first = args.order == OrderChoice::Slowest;
     let reading = client.read_query(&text, &parameters, &options).await;
     let reading = reading.map_err(|error| with_place(error, &text, &options))?;
-    if reading.kind == "series" {
-        return series::show(&client, &reading.query, &args, &parameters).await;
-    }
-    if args.step.is_some() || args.instant {
+    let is_series = reading.kind == "series";
+    if !is_series && (args.step.is_some() || args.instant) {
         bail!("--step and --instant are for a query that computes series, such as '{{}} | rate()'");
     }
     if let Some(trace_id) = reading.trace_id {
@@ -43,16 +41,22 @@ pub(super) async fn run(args: QueryArgs) -> anyhow::Result<()> {
         from: parameters.from,
         to: parameters.to,
         limit: parameters.limit,
-        cursor: parameters.cursor,
+        cursor: parameters.cursor.clone(),
         include_dropped: parameters.include_dropped,
         ..SearchParameters::default()
     };
     let mut read = SearchOptions::default();
     (read.slowest_first, read.spans_per_set) = (options.slowest_first, options.spans_per_set);
-    if !text.starts_with('{') && !search.client.json {
-        eprintln!("query: {}", escape(&reading.query));
+    // A whole query keeps its spelling, because the reading gives a unit to a duration that lacks one.
+    let is_whole = reading.text_is_query && page == parameters && read == options;
+    let query = if is_whole { text } else { reading.query };
+    if !is_whole && !search.client.json {
+        eprintln!("query: {}", escape(&query));
     }
-    read.query = Some(reading.query);
+    if is_series {
+        return series::show(&client, &query, &args, &parameters).await;
+    }
+    read.query = Some(query);
     show_search(&client, search, &page, &read).await
 }
 
