@@ -27,6 +27,8 @@ const LOOP_CALLS: f64 = 5.0;
 pub(super) const LEAST_RISE: f64 = 0.02;
 /// A failed request counts as at least so much lost time.
 pub(super) const FAILURE_MS: f64 = 1_000.0;
+/// Calls have only moved if less than this share of their change remains in the sum over all addresses.
+const REMAINING_SHARE: f64 = 0.5;
 
 /// The least size of a change.
 #[derive(Clone, Copy)]
@@ -280,7 +282,7 @@ impl Record {
     }
 
     /// The number of calls that a key counts below the spans of an observation.
-    pub(super) fn children_of(&self, parent: &Observation, key: Key) -> f64 {
+    fn children_of(&self, parent: &Observation, key: Key) -> f64 {
         let (children, process) = (self.all(key), |one: &Observation| (one.trace, one.sets[0]));
         children
             .binary_search_by_key(&process(parent), process)
@@ -289,6 +291,43 @@ impl Record {
 
     fn means(&self, key: Key) -> [f64; 2] {
         self.sides(key).map(|side| Points::of(self, &side).mean())
+    }
+
+    /// Whether a change in the number of calls to one address is made up for by the other addresses of its service.
+    pub(super) fn is_rebalanced(&self, change: &Change) -> bool {
+        let (parent, Measure::Calls(call)) = change.key else {
+            return false;
+        };
+        let callees = self.callees(call);
+        let is_alike = |measure: &Measure| {
+            matches!(*measure, Measure::Calls(other)
+                if self.places[other].template == self.places[call].template
+                    && self.places[other].role == self.places[call].role
+                    && self.callees(other) == callees)
+        };
+        let alike = Vec::from_iter(self.measures(parent).filter(is_alike));
+        if callees.is_empty() || alike.len() < 2 {
+            return false;
+        }
+        let [was, now] = self.sides_of(change).map(|mut side| {
+            for one in &mut side {
+                let calls = alike.iter().map(|it| self.children_of(one, (parent, *it)));
+                one.sum = calls.sum();
+            }
+            Points::of(self, &side).mean()
+        });
+        (now - was) / (change.means[AFTER] - change.means[BEFORE]) < REMAINING_SHARE
+    }
+
+    /// The services that have served the calls of a place, in either period.
+    fn callees(&self, call: PlaceId) -> BTreeSet<Name> {
+        let callees = self.measures(call).filter_map(|measure| match measure {
+            Measure::Answer(callee) if !self.places[callee].role.consumes() => {
+                Some(self.places[callee].service)
+            }
+            _ => None,
+        });
+        callees.collect()
     }
 
     /// Whether the changes of a place are those of a release that adds or renames spans, and takes no longer.

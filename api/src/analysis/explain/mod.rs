@@ -9,7 +9,6 @@
 //! baseline first.
 
 mod answer;
-mod balancing;
 mod blame;
 mod canary;
 mod carriers;
