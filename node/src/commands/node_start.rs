@@ -21,6 +21,7 @@ use spandrel_raft::state::NodeAddresses;
 use spandrel_runtime::{BlockingMode, Buggify, Clock, Env, StartPhase};
 use spandrel_storage::disk::RealDisk;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::cli::StartArgs;
@@ -147,8 +148,9 @@ pub async fn run(
     if let Some(certificate) = certificate {
         tokio::spawn(certificate.follow());
     }
+    let stop = stop_signal().context("the signals to stop cannot be caught")?;
     let stopped = Box::pin(async move {
-        stop_signal().await;
+        stop.await;
         // Before the ports become free for other programs.
         drop(local_token);
     });
@@ -400,18 +402,16 @@ async fn banner(options: &NodeStartOptions, node: &Node) {
     );
 }
 
-/// Completes at the first interrupt or termination signal.
-async fn stop_signal() {
-    let interrupt = tokio::signal::ctrl_c();
-    let terminate = async {
-        match tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
-            Ok(mut signal) => drop(signal.recv().await),
-            Err(_) => std::future::pending().await,
+/// Completes at the first interrupt or termination signal. It catches them from this call on, so that a node which has
+/// reported that it is ready always stops in order.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(async move {
+        tokio::select! {
+            biased;
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
         }
-    };
-    tokio::select! {
-        biased;
-        _ = interrupt => {}
-        () = terminate => {}
-    }
+    })
 }
