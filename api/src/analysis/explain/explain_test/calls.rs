@@ -124,7 +124,7 @@ fn the_example_of_retries_is_a_request_that_has_failed() {
 #[test]
 fn calls_that_move_between_the_addresses_of_a_service_are_no_change() {
     let to = |pod: u64| {
-        let host = ["prices-a", "prices-b", "prices-c"][pod as usize];
+        let host = ["prices-a", "prices-b", "prices-c"][usize::try_from(pod).unwrap()];
         call(1, prices(30)).tag("server.address", host)
     };
     let moved = explained(|number, is_later| shop([to(number % pick(is_later, 1, 3))]));
