@@ -20,6 +20,7 @@ mod shared;
 mod status;
 mod storage;
 
+pub use admission::background::Background;
 pub use admission::credit_wait::credit_for;
 pub use admission::disk_hang;
 pub use admission::disk_room::{DiskRoom, Watermarks};

@@ -108,6 +108,14 @@ pub const SERIES_CACHE_BYTES: usize = 4 << 20;
 pub const SCAN_CREDIT_SHARE: u64 = 2;
 /// The same at any time: 8 MiB at the least memory limit, enough for a page and some hundred series.
 pub const SCAN_ANYTIME_CREDIT_SHARE: u64 = 8;
+/// The cores divided by this do background work while no spans arrive. The others are left for queries.
+pub const BACKGROUND_IDLE_SHARE: u32 = 2;
+/// The same while spans arrive: a node that is planned for half load has that to spare, and as much for queries.
+pub const BACKGROUND_BUSY_SHARE: u32 = 4;
+/// The same while memory is short. It is not nothing, because a repair must also end on a node that is always overloaded.
+pub const BACKGROUND_PRESSED_SHARE: u32 = 16;
+/// Most milliseconds between two steps of background work: another node waits only a few seconds for its part of a copy.
+pub const MAX_BACKGROUND_PAUSE_MS: u64 = 1_000;
 /// The number of cores in the simulation, which must not depend on its machine.
 pub const SIMULATED_CORES: usize = 4;
 /// Error spans that a node remembers having stored, so that retries do not use the reserve again: at least so many, and at

@@ -9,6 +9,7 @@ use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 
+use crate::admission::background::{Background, Load};
 use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
@@ -47,6 +48,7 @@ pub struct Shared {
     pub fair_shares: FairShares,
     pub error_reserve: ErrorReserve,
     pub scans: Scans,
+    pub background: Background,
     pub series_cache: SeriesCache,
     pub rules: RulesInForce,
     pub samplers: Samplers,
@@ -75,6 +77,7 @@ impl Shared {
             fair_shares: FairShares::new(pool.capacity()),
             error_reserve: ErrorReserve::new(&pool),
             scans: Scans::new(&pool, env.cores()),
+            background: Background::new(env.cores()),
             series_cache: SeriesCache::default(),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
@@ -165,6 +168,21 @@ impl Shared {
         let shared = Arc::clone(self);
         let work = move || shared.measured(stage, work);
         self.env.block(work).await
+    }
+
+    /// Runs a step of blocking work that nobody waits for, within the [budget](Background) of such work. A step should take
+    /// at most some hundred milliseconds, because other steps wait for it.
+    pub async fn in_background<T: Send + 'static>(
+        self: &Arc<Self>,
+        stage: Stage,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let load = || match (self.pressure.own(), self.scans.is_ingest_idle()) {
+            (2.., _) => Load::Pressed,
+            (_, false) => Load::Busy,
+            (_, true) => Load::Idle,
+        };
+        self.background.step(self.block(stage, work), load).await
     }
 
     /// Runs work of a stage that needs only the processor, for this many bytes. Small work runs in the calling task,

@@ -1,6 +1,7 @@
 //! Admission of spans: memory credit, the windows of tenants, the reserve for errors, and the pressure of memory, disk
-//! and followers. Scans are admitted here too, so that they leave room for spans.
+//! and followers. Scans and background work are admitted here too, so that they leave room for spans.
 
+pub(crate) mod background;
 pub(crate) mod credit_wait;
 pub mod disk_hang;
 pub(crate) mod disk_room;

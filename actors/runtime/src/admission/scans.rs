@@ -72,11 +72,14 @@ impl Scans {
         *until = (now.max(*until) + work).min(now + Duration::from_millis(BUSY_INGEST_MS));
     }
 
+    pub(crate) fn is_ingest_idle(&self) -> bool {
+        *self.ingest_until.lock() <= Instant::now() + Duration::from_millis(IDLE_INGEST_BURST_MS)
+    }
+
     /// A turn on a core that ingest leaves idle, if there is one. It needs no place, because nobody waits for it.
     pub fn spare_turn(&self) -> Option<ScanPermit> {
-        let is_idle = *self.ingest_until.lock()
-            <= Instant::now() + Duration::from_millis(IDLE_INGEST_BURST_MS);
-        let permit = is_idle
+        let permit = self
+            .is_ingest_idle()
             .then(|| Arc::clone(&self.spare_turns).try_acquire_owned())?
             .ok()?;
         Some(ScanPermit {
