@@ -79,6 +79,14 @@ pub const COMPARE_RETRY_MS: u64 = 50;
 /// Percentage of this node's entries that each round of the housekeeper decides early while a follower is short of
 /// memory, whose excess is not known here.
 pub const FOLLOWER_RELIEF_PERCENT: u64 = 10;
+/// Rounds of the housekeeper over which the effect of early decisions is averaged: they come in waves.
+pub const CREDIT_NEED_ROUNDS: u64 = 8;
+/// Percent that an advised size adds to the measured need, so that it still does when traffic varies.
+pub const NEED_MARGIN_PERCENT: u64 = 20;
+/// Bytes that are set aside for each further open segment of the search index, whose readers take tens of KiB.
+pub const OPEN_SEGMENT_BYTES: usize = 128 << 10;
+/// Most open segments with any memory: each is a mapping, of which Linux allows a process 65,530 by default.
+pub const MOST_OPEN_SEGMENTS: usize = 16_384;
 /// Least number of slices in a journal at its size limit.
 pub const JOURNAL_SLICES: u64 = 8;
 /// Most access tokens: a few for each of 10,000 tenants.
@@ -123,8 +131,17 @@ pub const COLD_LONGEST_RETRY_MS: u64 = 60_000;
 pub const COLD_CREDIT_WAIT_MS: u64 = 30_000;
 /// Memory credit in bytes for counting the spans of a block: a page and its decompressed columns.
 pub const COUNT_CREDIT_BYTES: u64 = 4 << 20;
-/// Most bytes per second that a node uploads in the background: an hour of 20,000 kept spans a second takes minutes.
-pub const ARCHIVE_BYTES_PER_SECOND: u64 = 20 << 20;
+/// Memory credit in bytes for a step that merges the ids of the catalogue: a group of each archive, and the new ones.
+pub const MERGE_CREDIT_BYTES: u64 = 6 << 20;
+/// Most objects that a node uploads or verifies at once. They hide the latency of the store, and take up to 68 MiB.
+pub const OBJECTS_AT_ONCE: usize = 8;
+/// The cold tier takes at most one part in this many of the credit pool for one piece of work.
+pub const COLD_CREDIT_SHARE: u64 = 4;
+/// Use of the credit pool, in percent, up to which further objects get credit: far from [`PRESSURE_RELEASE_PERCENT`].
+pub const FURTHER_OBJECTS_CREDIT_PERCENT: u64 = 50;
+/// Milliseconds without progress after which other holders no longer wait for an upload: longer than the deadlines of
+/// three requests for an object.
+pub const UPLOAD_STALL_MS: u64 = 120_000;
 /// Bytes of new archives after which the manifest is changed, although more tenants follow. A failure repeats no more.
 pub const ARCHIVE_COMMIT_BYTES: u64 = 256 << 20;
 /// Attempts at a change of the cold tier's settings while other nodes change them too.
@@ -267,3 +284,6 @@ pub const DRY_RUN_RETRY_MS: u64 = 10_000;
 pub const MAX_DRY_RUN_OPERATION_KEYS: usize = 20_000;
 /// Blocks whose pages give the disk bytes of a span: the current one may be nearly empty.
 pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;
+/// Seconds after its upgrade in which a node does not end the possibility of a rollback merely to write less: a day has the
+/// peak of the traffic.
+pub const ROLLBACK_SECONDS: u64 = 86_400;

@@ -257,7 +257,7 @@ async fn a_rehearsal_changes_nothing_and_follows_the_deletions_of_the_owner() {
     cluster.clock.leap(8 * 24 * HOUR, &old.node).await;
     cluster.clock.leap(0, &rehearsal.node).await;
     rehearsal.node.stop().await;
-    std::fs::remove_file(cluster.data_dir(7).join("cold/catalogue.redb")).unwrap();
+    std::fs::remove_file(cluster.data_dir(7).join("cold/catalogue-2.redb")).unwrap();
     let rehearsal = from_cold(&cluster, 7, READ_ONLY).await;
     pass(30).await;
     assert_eq!(found(&rehearsal, 1..=4).await, [1, 2, 3, 4]);

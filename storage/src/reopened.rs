@@ -24,6 +24,16 @@ impl<F> Reopened<F> {
         self.0.read()
     }
 
+    /// Runs work on the files while nobody else can; `None` if they are closed or in use.
+    pub(crate) fn try_alone<T>(
+        &self,
+        work: impl FnOnce(&mut F) -> Result<T, BlockError>,
+    ) -> Option<Result<T, BlockError>> {
+        let mut guard = self.0.try_write()?;
+        let files = guard.as_mut()?;
+        Some(panic_as_damage(|| work(files)))
+    }
+
     /// Opens the files unless they are open. If they are damaged, it calls `discard` and opens them once more.
     pub(crate) fn open(
         &self,

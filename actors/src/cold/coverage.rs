@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use spandrel_model::ids::{Bucket, ShardId, TenantId};
 use spandrel_runtime::{ListedObject, Store, StoreError};
 use spandrel_storage::archive::{ArchiveEntry, ArchiveId, BodyObject, Head, Manifest, names};
 use spandrel_storage::block::{Census, ShardTallies, Tally};
-use tokio::time::Instant;
 
 use super::ColdNode;
 use super::error::ColdError;
+use crate::limits::OBJECTS_AT_ONCE;
 
 /// Spans of a block, by tenant and shard. No tenant is without a shard.
 pub(super) type Spans = BTreeMap<TenantId, ShardTallies>;
@@ -127,19 +128,34 @@ impl ColdNode {
         coverage: &mut Coverage,
         intact: &mut BTreeSet<ArchiveId>,
     ) -> Result<(), ColdError> {
-        for (id, (entry, tallies)) in coverage.covering.clone() {
-            let listed = store
-                .list(&names::day_folder(&id.tenant, id.bucket))
-                .await?;
-            let missing = match self.head(store, &entry).await {
-                Ok(head) => match missing_object(&head, &listed) {
-                    None if !intact.contains(&id) => self.damaged_object(store, &head).await?,
-                    missing => missing,
-                },
-                Err(error) if error.is_about_one_object() => Some(names::head(&id)),
-                Err(error) => return Err(error),
-            };
-            let Some(object) = missing else {
+        let (mut broken, mut unread) = (BTreeMap::new(), Vec::new());
+        let entries = coverage.covering.values().map(|(entry, _)| entry);
+        let listed = Vec::from_iter(entries.map(|entry| self.listed_objects(store, entry)));
+        let listed = stream::iter(listed).buffered(OBJECTS_AT_ONCE);
+        for (id, listed) in coverage
+            .covering
+            .keys()
+            .zip(listed.try_collect::<Vec<_>>().await?)
+        {
+            match listed {
+                Ok(_) if intact.contains(id) => {}
+                Ok(objects) => unread.extend(objects.into_iter().map(|object| (id, object))),
+                Err(missing) => drop(broken.insert(id.clone(), missing)),
+            }
+        }
+        // Archives may share an object.
+        let sizes = unread
+            .iter()
+            .map(|(_, object)| (object.name.clone(), object.bytes));
+        let damaged = self.damaged_objects(store, sizes.collect()).await?;
+        for (id, object) in unread
+            .into_iter()
+            .filter(|(_, object)| damaged.contains(&object.name))
+        {
+            broken.insert(id.clone(), object.name);
+        }
+        for (id, (_, tallies)) in coverage.covering.clone() {
+            let Some(object) = broken.remove(&id) else {
                 intact.insert(id);
                 continue;
             };
@@ -157,21 +173,46 @@ impl ColdNode {
         Ok(())
     }
 
-    /// The first object of an archive whose bytes are not those of its name.
-    async fn damaged_object(
+    /// The objects of an archive if the store lists them all, or else the name of one that it lacks.
+    async fn listed_objects(
         &self,
         store: &Store,
-        head: &Head,
-    ) -> Result<Option<String>, ColdError> {
-        for BodyObject { name, bytes } in all_objects(head) {
-            let (began, credit) = (Instant::now(), self.credit(bytes).await?);
-            match store.get_verified(&name, bytes).await.map(drop) {
+        entry: &ArchiveEntry,
+    ) -> Result<Result<Vec<BodyObject>, String>, ColdError> {
+        let id = &entry.id;
+        let listed = store
+            .list(&names::day_folder(&id.tenant, id.bucket))
+            .await?;
+        match self.head(store, entry).await {
+            Ok(head) => Ok(missing_object(&head, &listed)
+                .map_or_else(|| Ok(all_objects(&head).collect()), Err)),
+            Err(error) if error.is_about_one_object() => Ok(Err(names::head(id))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads objects of these names and sizes, several at once. Returns those that are gone, or whose bytes are not those of their names.
+    async fn damaged_objects(
+        &self,
+        store: &Store,
+        objects: BTreeMap<String, u64>,
+    ) -> Result<BTreeSet<String>, ColdError> {
+        let Some(largest) = objects.values().copied().max() else {
+            return Ok(BTreeSet::new());
+        };
+        let (at_once, _credit) = self
+            .credit_for_objects(objects.len() as u64, largest, 0)
+            .await?;
+        let check = |(name, bytes): (String, u64)| async move {
+            let content = match store.get(&name, bytes).await {
                 Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => return Ok(Some(name)),
                 read => read?,
-            }
-            drop(credit);
-            self.limit_rate(began, bytes).await;
-        }
-        Ok(None)
+            };
+            let damaged = move || (!names::is_content(&name, &content)).then_some(name);
+            Ok::<_, ColdError>(self.paced(damaged).await)
+        };
+        let checked = stream::iter(objects).map(check).buffer_unordered(at_once);
+        let checked: Vec<_> = checked.try_collect().await?;
+        Ok(checked.into_iter().flatten().collect())
     }
 }

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use spandrel_model::ids::Bucket;
-use spandrel_runtime::{Store, StoreError, Unexamined};
+use spandrel_runtime::{Stage, Store, StoreError, Unexamined};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
-use spandrel_storage::archive::{ArchiveEntry, Catalogue, Head, Manifest, names};
+use spandrel_storage::archive::{ArchiveEntry, Head, Manifest, names};
 
 use super::ColdNode;
 use super::error::ColdError;
-use crate::limits::{DOWNLOAD_ID_BYTES, DOWNLOADS_AT_ONCE};
+use crate::limits::{DOWNLOAD_ID_BYTES, DOWNLOADS_AT_ONCE, MERGE_CREDIT_BYTES};
 
 impl ColdNode {
     /// One round. A missing or damaged object does not hold up the others; the first such error is returned.
@@ -46,20 +46,28 @@ impl ColdNode {
                 }
                 outcome => outcome?,
             }
-            self.update_directory().await?;
         }
         let lacking = self.download_lacking().await;
-        self.update_directory().await?;
         first_error.map_or(lacking, Err)
     }
 
-    async fn update_directory(&self) -> Result<(), ColdError> {
-        loop {
-            let _downloading = self.downloading.lock().await;
-            if !self.with_catalogue(Catalogue::update_directory).await? {
-                return Ok(());
+    /// One round that moves the ids of new archives into the files of the catalogue. Lookups find them meanwhile too.
+    pub(super) async fn merge_ids(&self) -> Result<(), ColdError> {
+        let catalogue = &self.shared.cold.catalogue;
+        while catalogue.is_directory_due() {
+            let (shared, _credit) = (
+                Arc::clone(&self.shared),
+                self.credit(MERGE_CREDIT_BYTES).await?,
+            );
+            let step = move || {
+                shared.cold.catalogue.open()?;
+                shared.cold.catalogue.update_directory()
+            };
+            if !self.shared.in_background(Stage::Archive, step).await? {
+                break;
             }
         }
+        Ok(())
     }
 
     /// The manifest in force, with the number in its name. An hour without one has an empty manifest.

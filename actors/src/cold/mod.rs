@@ -63,7 +63,8 @@ use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Unexamined
 use spandrel_storage::archive::{ArchiveError, Catalogue};
 
 use crate::limits::{
-    COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS, COLD_WATCH_MS,
+    COLD_CREDIT_SHARE, COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS,
+    COLD_WATCH_MS, FURTHER_OBJECTS_CREDIT_PERCENT,
 };
 use crate::membership::{Contact, Member};
 use crate::node::NodeOptions;
@@ -81,6 +82,7 @@ enum Activity {
     Archiving,
     Downloading,
     Leading,
+    Merging,
     Restoring,
     Verifying,
     Watching,
@@ -155,6 +157,7 @@ impl ColdNode {
             Activity::Archiving,
             Activity::Downloading,
             Activity::Leading,
+            Activity::Merging,
             Activity::Restoring,
             Activity::Verifying,
             Activity::Watching,
@@ -208,6 +211,7 @@ impl ColdNode {
                 self.add_lists().await
             }),
             Activity::Leading => Box::pin(self.lead()),
+            Activity::Merging => Box::pin(self.merge_ids()),
             Activity::Restoring => Box::pin(self.restore(None)),
             Activity::Verifying => Box::pin(self.verify_due_hours()),
             Activity::Watching => Box::pin(self.watch_store()),
@@ -282,11 +286,33 @@ impl ColdNode {
     async fn credit(&self, bytes: u64) -> Result<Credit, ColdError> {
         let (pool, attempts) = (&self.shared.pool, COLD_CREDIT_WAIT_MS / COLD_RETRY_MS);
         for _ in 0..attempts {
-            if let Some(credit) = pool.try_take(bytes.min(pool.capacity() / 4)) {
+            if let Some(credit) = pool.try_take(bytes.min(pool.capacity() / COLD_CREDIT_SHARE)) {
                 return Ok(credit);
             }
             tokio::time::sleep(Duration::from_millis(COLD_RETRY_MS)).await;
         }
         Err(ColdError::Memory)
+    }
+
+    /// Takes credit for some objects that are in flight, and for what the work needs besides. Returns how many may be in
+    /// flight at once. It waits only for the first one, so a node with little credit goes on with one at a time.
+    async fn credit_for_objects(
+        &self,
+        objects: u64,
+        bytes_each: u64,
+        bytes_besides: u64,
+    ) -> Result<(usize, Credit), ColdError> {
+        let (pool, mut at_once) = (&self.shared.pool, 1);
+        let mut credit = self.credit(bytes_besides + bytes_each).await?;
+        while at_once < self.mover.objects_at_once()
+            && (at_once as u64) < objects
+            && credit.bytes() + bytes_each <= pool.capacity() / COLD_CREDIT_SHARE
+            && pool.used() + bytes_each <= pool.capacity() / 100 * FURTHER_OBJECTS_CREDIT_PERCENT
+            && let Some(more) = pool.try_take(bytes_each)
+        {
+            credit.join(more);
+            at_once += 1;
+        }
+        Ok((at_once, credit))
     }
 }

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
 use spandrel_model::shard_set::ShardSet;
-use spandrel_runtime::Stage;
+use spandrel_runtime::{Stage, StoreError};
 use spandrel_storage::archive::{ArchiveError, ArchiveId, ArchiveSource};
 use spandrel_storage::block::{BlockError, BlockInfo, BlockVersion, Census};
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use super::coverage::{Coverage, Spans};
 use super::error::ColdError;
 use super::turns::due_shards;
 use super::work::Progress;
-use crate::limits::{COLD_RETRY_MS, MOVE_ATTEMPTS};
+use crate::limits::{COLD_RETRY_MS, MOVE_ATTEMPTS, OBJECTS_AT_ONCE, UPLOAD_STALL_MS};
 
 /// The state of the mover.
 #[derive(Default)]
@@ -29,6 +29,16 @@ pub(super) struct Mover {
     /// The number of moves that an operator waits for. Nothing pauses meanwhile.
     urgent: AtomicUsize,
     blocks: Mutex<BTreeMap<Bucket, KnownBlock>>,
+    upload: Mutex<Option<Upload>>,
+    /// How often [`OBJECTS_AT_ONCE`] is halved. On a slow line, objects miss their deadlines together but not alone.
+    halvings: AtomicU32,
+}
+
+/// The shards of an hour that this node is archiving.
+struct Upload {
+    bucket: Bucket,
+    shards: ShardSet,
+    advanced_at: Instant,
 }
 
 /// The mover's findings about a block.
@@ -76,15 +86,40 @@ impl BlockJob<'_> {
 enum Pass {
     /// The shards of which this node is the first holder.
     Own,
-    /// Also the shards that the nodes before it have left for too long.
+    /// Also the shards that the nodes before it have left for too long, and are not archiving.
     Overdue,
     /// All, because an operator waits.
     Urgent,
 }
 
 impl Mover {
-    pub(super) fn is_urgent(&self) -> bool {
+    fn is_urgent(&self) -> bool {
         self.urgent.load(Ordering::Relaxed) > 0
+    }
+
+    /// The shards of an hour whose upload makes progress.
+    pub(super) fn shards_in_upload(&self, bucket: Bucket) -> ShardSet {
+        let (upload, stall) = (self.upload.lock(), Duration::from_millis(UPLOAD_STALL_MS));
+        let is_meant = |one: &&Upload| one.bucket == bucket && one.advanced_at.elapsed() < stall;
+        let upload = upload.as_ref().filter(is_meant);
+        upload
+            .map(|upload| upload.shards.clone())
+            .unwrap_or_default()
+    }
+
+    /// The most objects in flight.
+    pub(super) fn objects_at_once(&self) -> usize {
+        OBJECTS_AT_ONCE >> self.halvings.load(Ordering::Relaxed)
+    }
+
+    /// Goes back to one object at a time when the store fails, and doubles them with each block that succeeds.
+    fn follow_store(&self, outcome: &Result<(), ColdError>) {
+        let halvings = match outcome {
+            Ok(()) => self.halvings.load(Ordering::Relaxed).saturating_sub(1),
+            Err(ColdError::Store(StoreError::Failed(_))) => OBJECTS_AT_ONCE.ilog2(),
+            Err(_) => return,
+        };
+        self.halvings.store(halvings, Ordering::Relaxed);
     }
 
     /// Whether archives were found to cover a block in this state.
@@ -277,15 +312,23 @@ impl ColdNode {
     ) -> Result<(), ColdError> {
         let _turn = self.mover.turn.lock().await;
         let (bucket, basis) = (block.bucket, self.basis(block.bucket, block.version()));
+        // An earlier pass has moved it. Its saved count would still lead to reading all its archives.
+        if !self.shared.storage.blocks.has_file(bucket) {
+            return Ok(());
+        }
         let known = self.mover.blocks.lock().get(&bucket).cloned();
         if let Some(known) = known.filter(|known| known.basis == basis && pass != Pass::Urgent) {
             let is_moved = bucket < self.settings().moved_before();
-            let is_removable = is_moved && known.waiting.is_empty() && known.fault.is_none();
+            let is_covered = known.waiting.is_empty() && known.fault.is_none();
+            let is_removable = is_moved && is_covered && !self.is_being_copied(bucket);
             if !is_removable && self.due(bucket, &known, pass).is_empty() {
                 return Ok(());
             }
         }
-        match self.archive_and_remove(block, pass).await {
+        let outcome = self.archive_and_remove(block, pass).await;
+        *self.mover.upload.lock() = None;
+        self.mover.follow_store(&outcome);
+        match outcome {
             // It has expired, or another pass has moved it.
             Err(ColdError::Archive(ArchiveError::Block(BlockError::NoBlock { .. }))) => Ok(()),
             Err(ColdError::Archive(ArchiveError::Block(error))) => {
@@ -318,6 +361,9 @@ impl ColdNode {
         // Every holder finds a broken archive at the same time, and none may wait with a block that looks covered.
         let due = if pass == Pass::Urgent || known.waiting.is_empty() {
             ShardSet::all(self.state().shards)
+        } else if pass == Pass::Overdue {
+            self.left_by_others(bucket, &self.due(bucket, &known, pass))
+                .await
         } else {
             self.due(bucket, &known, pass)
         };
@@ -370,6 +416,11 @@ impl ColdNode {
         if !job.is_moved {
             self.check_room(job.block)?;
         }
+        *self.mover.upload.lock() = Some(Upload {
+            bucket,
+            shards: shards.clone(),
+            advanced_at: Instant::now(),
+        });
         let source = self.source_of(job.block, counted).await?;
         if source.block.version() != job.census.version {
             job.census = self.count(&source).await?;
@@ -492,15 +543,18 @@ impl ColdNode {
         due_shards(&self.state(), of, &known.waiting, (waited, self.hour()))
     }
 
-    /// Runs a blocking step. Unless an operator waits, it then pauses as long, so that archiving takes at most half a core.
+    /// Runs a blocking step of the mover: within the budget of background work, unless an operator waits.
     pub(super) async fn paced<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let began = Instant::now();
-        let value = self.shared.block(Stage::Archive, step).await;
-        if !self.mover.is_urgent() {
-            tokio::time::sleep(began.elapsed()).await;
+        let value = if self.mover.is_urgent() {
+            self.shared.block(Stage::Archive, step).await
+        } else {
+            self.shared.in_background(Stage::Archive, step).await
+        };
+        if let Some(upload) = self.mover.upload.lock().as_mut() {
+            upload.advanced_at = Instant::now();
         }
         value
     }

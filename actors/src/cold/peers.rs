@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use spandrel_model::cold::NodeStorage;
-use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, ShardId, UnixNanos};
 use spandrel_model::settings::VERSION_0_3;
+use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::limits::MAX_SUSPECT_OBJECTS;
 use spandrel_runtime::wire::cold_answer::Body as Answer;
 use spandrel_runtime::wire::cold_request::Body as Request;
@@ -64,6 +65,11 @@ impl ColdNode {
                     .collect();
                 Answer::Suspects(wire::ColdSuspects { objects })
             }
+            Request::Upload(request) => {
+                let shards = self.mover.shards_in_upload(Bucket(request.bucket));
+                let shards = shards.iter().map(|shard| shard.0.into()).collect();
+                Answer::Upload(wire::ColdUpload { shards })
+            }
             Request::Work(request) => Answer::Work(self.work_on(request)),
         }
     }
@@ -119,6 +125,22 @@ impl ColdNode {
             }
         }
         Ok(all)
+    }
+
+    /// Those of some shards of an hour that no other node says it is archiving. Nodes of 0.2 do not say.
+    pub(super) async fn left_by_others(&self, bucket: Bucket, shards: &ShardSet) -> ShardSet {
+        if shards.is_empty() {
+            return ShardSet::default();
+        }
+        let request = Request::Upload(wire::ColdUploadRequest { bucket: bucket.0 });
+        let mut taken = BTreeSet::new();
+        for (_, answer) in self.ask_all(&request, COLD_CALL_MS).await {
+            if let Ok(Answer::Upload(upload)) = answer {
+                taken.extend(upload.shards);
+            }
+        }
+        let is_left = |shard: &ShardId| !taken.contains(&shard.0.into());
+        shards.iter().filter(is_left).collect()
     }
 
     /// The clocks and the storage of the other nodes that answer.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use metrics::counter;
 use spandrel_model::ids::{Bucket, ShardId, Term};
@@ -23,12 +22,16 @@ impl ColdNode {
         bucket: Bucket,
         counted: BlockVersion,
     ) -> Result<(), ColdError> {
-        let copied = &self.shared.copy_progress.bucket_being_copied;
-        if copied.load(Ordering::Relaxed) == u64::from(bucket.0) {
+        if self.is_being_copied(bucket) {
             return Ok(());
         }
         self.raise_marks(bucket).await;
         self.remove(bucket, Some(counted)).await
+    }
+
+    /// A block stays while a copy looks at its hour.
+    pub(super) fn is_being_copied(&self, bucket: Bucket) -> bool {
+        self.shared.copy_progress.is_being_copied(bucket)
     }
 
     /// Has every shard say where its replay begins, which it otherwise does twice a second. A restart just after a move

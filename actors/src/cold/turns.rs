@@ -1,7 +1,8 @@
 //! The order in which the holders of a shard archive an hour. Pure.
 //!
 //! The order is the same for all shards of an hour, so one node archives whole pages where it can. The first holder begins
-//! at once. Each further one waits half an hour longer, and normally finds everything covered by then.
+//! at once. Each further one waits half an hour longer, and normally finds everything covered by then. If not, the
+//! mover goes on waiting while another node makes progress with these shards.
 
 use std::time::Duration;
 

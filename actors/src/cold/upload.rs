@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use futures_util::{TryStreamExt, stream};
+use parking_lot::Mutex;
 use spandrel_model::ids::TenantId;
 use spandrel_runtime::{ListedObject, Stage, Store, StoreError};
 use spandrel_storage::archive::{
@@ -13,13 +14,12 @@ use spandrel_storage::archive::{
 use spandrel_storage::block::{
     BlockError, BlockInfo, Census, CensusTaker, FrozenBlock, ShardTallies,
 };
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::coverage::Spans;
 use super::error::ColdError;
 use super::{ColdNode, OwnStore};
-use crate::limits::{ARCHIVE_BYTES_PER_SECOND, ARCHIVE_COMMIT_BYTES, COUNT_CREDIT_BYTES};
+use crate::limits::{ARCHIVE_COMMIT_BYTES, COUNT_CREDIT_BYTES};
 
 impl ColdNode {
     pub(super) async fn freeze(&self, block: &BlockInfo) -> Result<Arc<ArchiveSource>, ColdError> {
@@ -115,33 +115,33 @@ impl ColdNode {
             .list(&names::day_folder(&tenant, source.block.bucket()))
             .await?;
         let object_bytes = self.shared.env.archive_object_bytes();
-        // An object, the copy that is read back, and a page; and four bytes for the id of a trace of eight spans.
-        let objects = 3 * source.block.bytes_of(&tenant).min(object_bytes as u64);
+        let bytes = source.block.bytes_of(&tenant);
+        let each = bytes.min(object_bytes as u64);
+        // Each object has a copy that is read back. Besides there are a page, and four bytes for the id of a trace of eight spans.
         let ids = tallies.values().map(|tally| tally.spans / 2).sum::<u64>();
-        let _credit = self.credit(objects + ids).await?;
-        let mut writer = ArchiveWriter::new(Arc::clone(source), (tenant, tallies), object_bytes)?;
-        loop {
-            let began = Instant::now();
-            let (object, rest) = self.paced(move || (writer.next_object(), writer)).await;
-            writer = rest;
-            let Some(object) = object? else {
-                let head = writer.into_head();
-                return Ok(head
-                    .ok_or(ArchiveError::Damaged("head of an archive"))?
-                    .entry);
-            };
-            let bytes = object.bytes.len() as u64;
-            write_object(store, &listed, object).await?;
-            self.limit_rate(began, bytes).await;
-        }
-    }
+        let objects = bytes.div_ceil(object_bytes as u64);
+        let (at_once, _credit) = self
+            .credit_for_objects(objects, 2 * each, each + ids)
+            .await?;
+        let writer = ArchiveWriter::new(Arc::clone(source), (tenant, tallies), object_bytes)?;
 
-    /// Unless an operator waits, pauses until a transfer has taken as long as its bytes should.
-    pub(super) async fn limit_rate(&self, began: Instant, bytes: u64) {
-        if !self.mover.is_urgent() {
-            let millis = bytes * 1_000 / ARCHIVE_BYTES_PER_SECOND;
-            tokio::time::sleep_until(began + Duration::from_millis(millis)).await;
-        }
+        let (listed, head) = (&listed, &Mutex::new(None));
+        let body = stream::try_unfold(writer, |mut writer| async move {
+            let (object, writer) = self.paced(move || (writer.next_object(), writer)).await;
+            let object = object?;
+            let Some(written) = writer.head() else {
+                return Ok(object.map(|object| (object, writer)));
+            };
+            *head.lock() = object.map(|object| (object, written.entry.clone()));
+            Ok::<_, ColdError>(None)
+        });
+        let write = |object| async move { Ok(write_object(store, listed, object).await?) };
+        body.try_for_each_concurrent(at_once, write).await?;
+        // The head comes last, because a cluster that starts from the store takes every archive with one.
+        let head = head.lock().take();
+        let (object, entry) = head.ok_or(ArchiveError::Damaged("head of an archive"))?;
+        write_object(store, listed, object).await?;
+        Ok(entry)
     }
 }
 

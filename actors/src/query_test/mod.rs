@@ -20,6 +20,7 @@ mod series_cluster;
 mod series_cold;
 mod series_limits;
 mod server;
+mod slow_store;
 mod survey;
 mod traceql;
 mod value_index;

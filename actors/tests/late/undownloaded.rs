@@ -101,7 +101,7 @@ async fn assert_honest(
 
 async fn without_catalogue(cluster: &Cluster, node: TestNode) -> TestNode {
     node.node.stop().await;
-    std::fs::remove_file(cluster.data_dir(1).join("cold/catalogue.redb")).unwrap();
+    std::fs::remove_file(cluster.data_dir(1).join("cold/catalogue-2.redb")).unwrap();
     let node = start_first(cluster, 8 * CREDIT_BYTES).await;
     pass(5).await;
     node

@@ -101,7 +101,7 @@ fn archive(
         assert!(names::is_content(&object.name, &object.bytes));
         objects.insert(object.name, object.bytes);
     }
-    writer.into_head().unwrap()
+    writer.head().cloned().unwrap()
 }
 
 pub(super) fn read(objects: &Objects, request: &Request) -> Option<Vec<Bytes>> {

@@ -31,11 +31,25 @@ pub const CATALOGUE_CACHE_BYTES: usize = 4 << 20;
 pub const HEAD_CACHE_BYTES: usize = 4 << 20;
 /// Bytes of a decoded head from which on that cache may lose it while it is in use.
 pub const LARGE_HEAD_BYTES: usize = HEAD_CACHE_BYTES / 64;
-/// Buckets whose trace ids share a run of the catalogue: a week. A fetch looks into each run once, and a run is written
+/// Buckets whose trace ids share a file of the catalogue: a week. A fetch looks into each file once, and a file is written
 /// again when an archive joins an old week.
 pub const DIRECTORY_BUCKETS: u32 = 168;
-/// Trace ids that are added to the catalogue's runs at a time: 4 MiB of memory.
-pub const DIRECTORY_STEP_IDS: u64 = 1 << 18;
+/// Trace ids that one step of a merge reads: about 1 MiB.
+pub const MERGE_STEP_IDS: usize = 1 << 18;
+/// Most new archives of one merge. It holds a group of each, of up to 32 KiB.
+pub const MAX_MERGED_ARCHIVES: usize = 128;
+/// Trace ids of new archives after which a merge takes no further archive: its last step deletes them from the database.
+pub const MAX_MERGED_IDS: u64 = 1 << 24;
+/// A merge includes the newest file of its week if that has at most this many times its ids. A growing week of equal
+/// hours then has at most four files.
+pub const MERGE_FACTOR: u64 = 4;
+/// Most files of ids that stay open: those of a year.
+pub const MAX_OPEN_ID_FILES: usize = 64;
+/// The database is compacted if the ids that have left it had this part of the bytes of all files of ids. Lookups wait
+/// for that, so the ids of one hour, whose room the next one takes, must not suffice.
+pub const COMPACTED_SHARE: u64 = 8;
+/// Least bytes of these ids: less room is not worth several syncs.
+pub const MIN_COMPACTED_BYTES: u64 = 256 << 10;
 
 /// Operations of one service that a vocabulary lists, and attribute keys. More are usually ids that have got into names.
 pub const MAX_VOCABULARY_NAMES: usize = 2_000;

@@ -3,7 +3,7 @@
 //! An archive has the traces that one block had of one tenant, for some or all shards. Its body consists of formats that
 //! blocks have too: the pages (*parts*), their summaries, a run from attribute values to parts, and a run from trace ids
 //! to parts. The body is cut into objects, and the [`Head`] says where each piece lies. A [`Manifest`] lists the
-//! archives of an hour, and the [`Catalogue`] is a node's copy of all manifests, heads and runs of ids.
+//! archives of an hour, and the [`Catalogue`] is a node's copy of all manifests, heads and trace ids.
 //!
 //! Invariants:
 //! - An archive has exactly the spans of its tallies.

@@ -149,8 +149,8 @@ impl ArchiveWriter {
 
     /// The head, once [`Self::next_object`] has returned it.
     #[must_use]
-    pub fn into_head(self) -> Option<Head> {
-        self.head
+    pub fn head(&self) -> Option<&Head> {
+        self.head.as_ref()
     }
 
     fn put(&mut self, bytes: &[u8]) -> Piece {

@@ -11,6 +11,7 @@ use spandrel_model::varint::put_varint;
 
 use super::group::Group;
 use super::hash::ValueHasher;
+use super::id_layout::IdLayout;
 use super::limits::{ID_HASH_BITS, ID_RUN_STEP};
 use super::lookup::Lookup;
 use super::merge::{Merger, Source};
@@ -116,16 +117,23 @@ impl DetachedRun {
             .ok()
     }
 
-    /// Appends the hashes in a group, with zeros for the bits that the run does not keep. `None` if it is damaged.
-    pub(crate) fn hashes(&self, group: u64, bytes: &[u8], hashes: &mut Vec<u64>) -> Option<()> {
-        let (layout, check) = (self.description.layout, self.check(group));
-        let first = hashes.len();
-        Group::read(bytes, check.low_bits, check.seed)?
-            .append_to(hashes, group << layout.group_number_bits());
-        for number in hashes.get_mut(first..)? {
-            *number = *number >> layout.page_bits << (u64::BITS - layout.hash_bits);
+    /// The layout of a run of ids.
+    pub(crate) fn id_layout(&self) -> IdLayout {
+        IdLayout {
+            bits: self.description.layout,
+            number: self.description.number,
         }
-        Some(())
+    }
+
+    /// The number of the places that its entries name.
+    pub(crate) fn places(&self) -> u64 {
+        self.description.pages.len() as u64
+    }
+
+    /// The page at a place.
+    pub(crate) fn page_at(&self, place: u64) -> Option<u64> {
+        let (page, _) = self.description.pages.get(usize::try_from(place).ok()?)?;
+        Some(*page)
     }
 }
 

@@ -15,6 +15,7 @@ mod detached;
 mod filter;
 mod group;
 mod hash;
+mod id_layout;
 pub mod limits;
 mod lookup;
 mod merge;
@@ -44,4 +45,5 @@ pub use store::{FoundPages, ValueCoverage, ValueIndex};
 pub use tenant_keys::{IndexPolicy, KeyCounts, SeenKey};
 
 pub(crate) use detached::{DetachedRun, GroupCheck, IdRunBuilder, RunCopy};
+pub(crate) use id_layout::{IdEntry, IdLayout};
 pub(crate) use page_values::PageValues;

@@ -89,7 +89,12 @@ async fn with_archives(archives: u64, parts: u64) -> (Cluster, TestNode, Watched
         let bytes = varied_head(&original, &body, (number, parts));
         let head = Head::decode(&bytes).unwrap();
         objects.insert(body_name(&head), body.clone());
-        catalogue.add_ids(&head, (0, &[]), Some(&bytes)).unwrap();
+        let ids = head.id_groups(0, u64::MAX).unwrap().unwrap().request;
+        let [start, end] = [ids.range.start, ids.range.end].map(|at| usize::try_from(at).unwrap());
+        let groups = ids.split(body.slice(start..end)).unwrap();
+        catalogue
+            .add_ids(&head, (0, &groups), Some(&bytes))
+            .unwrap();
         manifest
             .tenants
             .get_mut(&tenant())

@@ -1,29 +1,40 @@
 //! Finds a trace in all archives at once. Asking the run of each archive would take thousands of lookups, so the
-//! directory has one run for each week, from the hashes of ids to the archives that may have them.
+//! directory has one file for each week, from the hashes of ids to the places of their parts.
 //!
-//! The directory is a value index in which a week stands for a block, and a [`Share`] for a page. It may lag: the
-//! archives of shares that it does not cover yet are asked one by one.
+//! The catalogue has each id once. The run of a new archive lies in the database, where it is asked by itself, until a
+//! merge moves its ids into a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 
-use super::schema::{ARCHIVES, IDS, SERIAL, SHARES, Share, damaged, decode_archives, week};
-use super::write::remove_unlisted;
-use super::{Catalogue, Files};
+use super::id_files::damaged_file;
+use super::merge::Merge;
+use super::schema::{
+    ARCHIVES, FREED, IDS, PLACES, PlacedArchive, WEEKS, Week, damaged, decode_archives, week,
+};
+use super::write::change_freed;
+use super::{Catalogue, Files, failed};
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
-use crate::archive::limits::{DIRECTORY_BUCKETS, DIRECTORY_STEP_IDS};
+use crate::archive::limits::{COMPACTED_SHARE, DIRECTORY_BUCKETS, MIN_COMPACTED_BYTES};
 use crate::archive::manifest::{ArchiveId, shards_to_read};
 use crate::block::BlockError;
-use crate::values::{HashedPages, Lookup, PageHashes, ValueHasher};
+use crate::values::ValueHasher;
 
-/// The id of every week in the value index.
-const BLOCK_ID: u64 = 1;
+/// What the directory may have to do.
+#[derive(Debug, Default)]
+pub(super) struct DirectoryWork {
+    /// The weeks in which a merge may be due.
+    pub(super) weeks: BTreeSet<u32>,
+    /// The week that got the last archive.
+    pub(super) growing: Option<u32>,
+    /// The database may be worth compacting.
+    pub(super) may_compact: bool,
+}
 
 /// Archives, each with the numbers of some of its parts.
 type FoundParts = Vec<(Arc<Head>, Vec<usize>)>;
@@ -40,58 +51,42 @@ impl Catalogue {
         traces: &[(ShardId, TraceId)],
         buckets: Range<Bucket>,
     ) -> Result<Vec<FoundParts>, ArchiveError> {
-        self.reading(|files, transaction| {
-            let find = |&(shard, trace): &(ShardId, TraceId)| {
-                self.find(files, transaction, (tenant, shard, trace), &buckets)
-            };
-            traces.iter().map(find).collect()
+        let hasher = ValueHasher::new(tenant);
+        self.using(|files| {
+            let _held = files.ids.hold();
+            let transaction = files.database.begin_read()?;
+            let mut found = Vec::from_iter(traces.iter().map(|(_, trace)| Found {
+                hash: hasher.link(&trace.0),
+                places: BTreeMap::new(),
+            }));
+            let is_wanted = |id: &ArchiveId| id.tenant == *tenant && buckets.contains(&id.bucket);
+            for week in self.weeks(&buckets) {
+                find_in_week(files, &transaction, (week, &is_wanted), &mut found)?;
+            }
+            let found = traces.iter().zip(found);
+            found
+                .map(|((shard, _), found)| self.parts(&transaction, *shard, found))
+                .collect()
         })
     }
 
-    fn find(
+    fn parts(
         &self,
-        files: &Files,
         transaction: &ReadTransaction,
-        (tenant, shard, trace): (&TenantId, ShardId, TraceId),
-        buckets: &Range<Bucket>,
+        shard: ShardId,
+        found: Found,
     ) -> Result<FoundParts, BlockError> {
-        let hasher = ValueHasher::new(tenant);
-        let lookup = Lookup::under_any_key(hasher, vec![vec![hasher.link(&trace.0)]]);
-        let mut found = Vec::new();
-        for id in self.candidates(files, transaction, &lookup, buckets)? {
-            let is_wanted = id.tenant == *tenant && buckets.contains(&id.bucket);
-            if is_wanted
-                && is_read(transaction, &id, shard)?
+        let mut parts = Vec::new();
+        for (id, places) in found.places {
+            if is_read(transaction, &id, shard)?
                 && let Some(head) = self.head_in(transaction, &id)?
             {
-                let parts = parts_with_id(transaction, &head, &lookup)?;
-                found.extend((!parts.is_empty()).then_some((head, parts)));
+                let pages = places.into_iter().filter_map(|at| head.ids.run.page_at(at));
+                let own = Vec::from_iter(head.parts_of(&Vec::from_iter(pages)));
+                parts.extend((!own.is_empty()).then_some((head, own)));
             }
         }
-        Ok(found)
-    }
-
-    /// The archives that the directory names for a hash, and those that it does not cover.
-    fn candidates(
-        &self,
-        files: &Files,
-        transaction: &ReadTransaction,
-        lookup: &Lookup,
-        buckets: &Range<Bucket>,
-    ) -> Result<BTreeSet<ArchiveId>, BlockError> {
-        let (shares, mut archives) = (transaction.open_table(SHARES)?, BTreeSet::new());
-        for week in self.weeks(buckets) {
-            let found = files.directory.pages(Bucket(week), BLOCK_ID, lookup);
-            for serial in found.pages {
-                if let Some(row) = shares.get((week, serial))? {
-                    archives.insert(Share::decode(row.value())?.archive);
-                }
-            }
-            for row in shares.range((week, found.covered + 1)..=(week, u64::MAX))? {
-                archives.insert(Share::decode(row?.1.value())?.archive);
-            }
-        }
-        Ok(archives)
+        Ok(parts)
     }
 
     /// The weeks that have archives in these buckets.
@@ -106,76 +101,132 @@ impl Catalogue {
         weeks
     }
 
-    /// Takes one step to bring the directory up to date. Returns false if there was nothing to do. Call it between
-    /// hours: a week without an hour is removed, with the heads that were added for it.
+    /// Whether [`Self::update_directory`] may have something to do. It does not block.
+    #[must_use]
+    pub fn is_directory_due(&self) -> bool {
+        let work = self.directory_work.lock();
+        work.may_compact || !work.weeks.is_empty()
+    }
+
+    /// Takes one short step to bring the directory up to date, beside any other call. Returns false if there was nothing
+    /// to do.
     ///
     /// # Errors
     /// When the catalogue cannot be read or written.
     pub fn update_directory(&self) -> Result<bool, ArchiveError> {
-        let weeks = self.weeks(&(Bucket(0)..Bucket(u32::MAX)));
-        self.using(|files| {
-            let transaction = files.database.begin_read()?;
-            let newest = transaction.open_table(SERIAL)?.get(())?;
-            let newest = newest.map(|last| last.value().1);
-            for &week in &weeks {
-                let coverage = files.directory.coverage(Bucket(week), BLOCK_ID);
-                let hashed = self.next_shares(&transaction, week, coverage.up_to)?;
-                if !hashed.pages.is_empty() {
-                    files.directory.add(Bucket(week), BLOCK_ID, hashed)?;
-                    return Ok(true);
+        let merged = self.using(|files| {
+            let mut running = files.merge.lock();
+            let next = || self.next_merge(files).transpose();
+            let Some(mut merge) = running.take().map(Ok).or_else(next).transpose()? else {
+                return Ok(Ok(false));
+            };
+            let step = merge.step(files, &files.database.begin_read()?);
+            match step {
+                Ok(false) => *running = Some(merge),
+                Ok(true) => merge.commit(files)?,
+                // A disk without room for the new file must not close the catalogue.
+                Err(error @ BlockError::Io(_)) if !error.is_damage() => {
+                    files.ids.remove(&merge.file);
+                    return Ok(Err(failed(&error)));
                 }
-                // The week that is still growing would be written again every hour.
-                if coverage.up_to > 0 && !coverage.is_one_run && newest != Some(week) {
-                    files.directory.merge_all(Bucket(week), BLOCK_ID)?;
-                    return Ok(true);
-                }
+                Err(error) => return Err(error),
             }
-            remove_empty_week(files, &transaction, &weeks)
-        })
+            Ok(Ok(true))
+        });
+        Ok(merged?? || self.compact()?)
     }
 
-    /// The ids of a week's next shares after a serial number.
-    fn next_shares(
-        &self,
-        transaction: &ReadTransaction,
-        week: u32,
-        after: u64,
-    ) -> Result<HashedPages, BlockError> {
-        let (shares, ids) = (
-            transaction.open_table(SHARES)?,
-            transaction.open_table(IDS)?,
-        );
-        let mut hashed = HashedPages {
-            after,
-            ..HashedPages::default()
-        };
-        let mut count = 0;
-        for row in shares.range((week, after + 1)..=(week, u64::MAX))? {
-            let (key, row) = row?;
-            let (share, mut hashes) = (Share::decode(row.value())?, Vec::new());
-            let ArchiveId { bucket, hash, .. } = share.archive;
-            let head = self.head_in(transaction, &share.archive)?;
-            let run = head.as_ref().map(|head| &head.ids.run);
-            let step = usize::try_from(share.of).unwrap_or(usize::MAX);
-            for group in (share.number..run.map_or(0, |run| run.groups())).step_by(step) {
-                // The cache may still have the head of an archive that has gone.
-                if let Some((run, bytes)) = run.zip(ids.get((bucket.0, hash, group))?) {
-                    run.hashes(group, bytes.value(), &mut hashes)
-                        .ok_or_else(damaged)?;
-                }
-            }
-            count += hashes.len() as u64 + 1;
-            hashed.up_to = key.value().1;
-            hashed.pages.push(PageHashes {
-                page: hashed.up_to,
-                hashes: Some(hashes),
-            });
-            if count >= DIRECTORY_STEP_IDS {
-                break;
+    /// The merge that is due in the newest week that has one.
+    fn next_merge(&self, files: &Files) -> Result<Option<Merge>, BlockError> {
+        loop {
+            // Before the transaction begins, so that a later change marks the week again.
+            let mut work = self.directory_work.lock();
+            let (Some(week), growing) = (work.weeks.pop_last(), work.growing) else {
+                return Ok(None);
+            };
+            drop(work);
+            if let Some(merge) = Merge::due(&files.database.begin_read()?, week, growing)? {
+                let mut work = self.directory_work.lock();
+                work.weeks.insert(week);
+                work.may_compact = true;
+                return Ok(Some(merge));
             }
         }
-        Ok(hashed)
     }
+
+    /// Gives the disk back the room of many merged ids, as after an upgrade or a join. Returns whether it did.
+    fn compact(&self) -> Result<bool, ArchiveError> {
+        let is_worth_it = self.reading(|files, transaction| {
+            let row = transaction.open_table(FREED)?.get(())?;
+            let freed = row.map_or(0, |row| row.value());
+            Ok(freed >= MIN_COMPACTED_BYTES.max(files.ids.bytes() / COMPACTED_SHARE))
+        })?;
+        self.directory_work.lock().may_compact = is_worth_it;
+        if !is_worth_it {
+            return Ok(false);
+        }
+        let compacted = self.files.try_alone(|files| {
+            files.write(|transaction| change_freed(transaction, |_| 0))?;
+            let compacted = files.database.compact();
+            compacted.map_err(|error| BlockError::Database(Box::new(redb::Error::from(error))))
+        });
+        // An error closes the catalogue, as any other one does.
+        self.using(|_| compacted.transpose())
+            .map(|done| done.is_some())
+    }
+}
+
+/// The findings for one trace.
+struct Found {
+    hash: u64,
+    /// The places in the runs of the archives.
+    places: BTreeMap<ArchiveId, BTreeSet<u64>>,
+}
+
+fn find_in_week(
+    files: &Files,
+    transaction: &ReadTransaction,
+    (number, is_wanted): (u32, &dyn Fn(&ArchiveId) -> bool),
+    traces: &mut [Found],
+) -> Result<(), BlockError> {
+    let week = Week::read(&transaction.open_table(WEEKS)?, number)?;
+    let placed = transaction.open_table(PLACES)?;
+    for file in &week.files {
+        for found in traces.iter_mut() {
+            let bytes = files.ids.group(file, file.layout.group_of(found.hash))?;
+            let places = file.layout.find(found.hash, &bytes);
+            for place in places.ok_or_else(damaged_file)? {
+                let place = file.places.start + place;
+                let Some(row) = placed.range((number, 0)..=(number, place))?.next_back() else {
+                    continue;
+                };
+                // A file keeps the ids of some archives that have gone.
+                let PlacedArchive { id, places, .. } = PlacedArchive::decode(row?.1.value())?;
+                if places.contains(&place) && is_wanted(&id) {
+                    found
+                        .places
+                        .entry(id)
+                        .or_default()
+                        .insert(place - places.start);
+                }
+            }
+        }
+    }
+    let ids = transaction.open_table(IDS)?;
+    for archive in PlacedArchive::all_in(&placed, number, week.merged..u64::MAX)? {
+        let PlacedArchive { id, layout, .. } = archive?;
+        if !is_wanted(&id) {
+            continue;
+        }
+        for found in traces.iter_mut() {
+            let row = ids.get((id.bucket.0, id.hash, layout.group_of(found.hash)))?;
+            let places = row.and_then(|row| layout.find(found.hash, row.value()));
+            for place in places.ok_or_else(damaged)? {
+                found.places.entry(id.clone()).or_default().insert(place);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Whether the manifest lists an archive, and this shard must be read in it.
@@ -191,54 +242,4 @@ fn is_read(
     let archives = decode_archives(row.value(), (&id.tenant, id.bucket))?;
     let mut read = archives.iter().zip(shards_to_read(&archives));
     Ok(read.any(|(entry, shards)| entry.id == *id && shards.contains(shard)))
-}
-
-fn parts_with_id(
-    transaction: &ReadTransaction,
-    head: &Head,
-    lookup: &Lookup,
-) -> Result<Vec<usize>, BlockError> {
-    let (ids, id, mut groups) = (
-        transaction.open_table(IDS)?,
-        &head.entry.id,
-        BTreeMap::new(),
-    );
-    for group in head.ids.run.groups_for(lookup) {
-        // The archive is listed and its head was cached, but the catalogue was begun again since.
-        let Some(row) = ids.get((id.bucket.0, id.hash, group))? else {
-            return Ok(Vec::new());
-        };
-        groups.insert(group, Bytes::copy_from_slice(row.value()));
-    }
-    let pages = head.ids.run.find(lookup, &groups).ok_or_else(damaged)?;
-    Ok(head.parts_of(&pages).collect())
-}
-
-/// Removes the runs and shares of one week that has no hour. Returns false if there is none.
-fn remove_empty_week(
-    files: &Files,
-    transaction: &ReadTransaction,
-    weeks: &[u32],
-) -> Result<bool, BlockError> {
-    let (shares, mut from) = (transaction.open_table(SHARES)?, 0);
-    while let Some(row) = shares.range((from, 0)..)?.next() {
-        let week = row?.0.value().0;
-        if weeks.binary_search(&week).is_err() {
-            files.directory.remove(&|bucket| bucket.0 == week);
-            files.write(|transaction| {
-                let first = week * DIRECTORY_BUCKETS;
-                for bucket in first..first.saturating_add(DIRECTORY_BUCKETS) {
-                    remove_unlisted(transaction, Bucket(bucket), &BTreeSet::new())?;
-                }
-                let mut shares = transaction.open_table(SHARES)?;
-                Ok(shares.retain_in((week, 0)..=(week, u64::MAX), |_, _| false)?)
-            })?;
-            return Ok(true);
-        }
-        from = week
-            .checked_add(1)
-            .filter(|next| *next > from)
-            .ok_or_else(damaged)?;
-    }
-    Ok(false)
 }

@@ -1,15 +1,18 @@
-//! The catalogue: a node's copy of the manifests, heads and runs of ids in the store, so that a query finds its parts
+//! The catalogue: a node's copy of the manifests, heads and trace ids in the store, so that a query finds its parts
 //! without a request. It also keeps the counts of the node's blocks, which a restart would otherwise repeat.
 //!
 //! Everything in it is derived. A damaged catalogue is deleted, knows no hour then, and is downloaded again.
 
 mod continued;
 mod directory;
+mod id_files;
+mod merge;
 mod read;
 mod schema;
+mod upgrade;
 mod write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -25,10 +28,13 @@ use crate::block::{BlockError, durable};
 use crate::byte_cache::ByteCache;
 use crate::disk::Disk;
 use crate::reopened::{Reopened, open_database};
-use crate::values::ValueIndex;
+use directory::DirectoryWork;
+use id_files::IdFiles;
+use merge::Merge;
 
-const DATABASE: &str = "catalogue.redb";
-const DIRECTORY: &str = "ids";
+/// Both names end with the number of the format.
+const DATABASE: &str = "catalogue-2.redb";
+const DIRECTORY: &str = "ids-2";
 
 /// An hour whose manifest the catalogue has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,13 +58,15 @@ pub struct Catalogue {
     heads: Mutex<ByteCache<u128, Arc<Head>>>,
     /// The large heads that are in use, so that a lookup of many traces decodes each once.
     large_heads: Mutex<BTreeMap<u128, Weak<Head>>>,
+    directory_work: Mutex<DirectoryWork>,
 }
 
 #[derive(Debug)]
 struct Files {
     database: Database,
-    /// Leads from trace ids to archives: see the module `directory`.
-    directory: ValueIndex,
+    /// Leads from trace ids to parts: see the module `directory`.
+    ids: IdFiles,
+    merge: Mutex<Option<Merge>>,
 }
 
 impl Catalogue {
@@ -72,6 +80,7 @@ impl Catalogue {
             hours: Mutex::default(),
             heads: Mutex::new(ByteCache::new(HEAD_CACHE_BYTES)),
             large_heads: Mutex::default(),
+            directory_work: Mutex::default(),
         }
     }
 
@@ -91,26 +100,38 @@ impl Catalogue {
     }
 
     fn open_files(&self) -> Result<Files, BlockError> {
-        let ids = self.dir.join(DIRECTORY);
+        upgrade::rename_files(&*self.disk, &self.dir)?;
         let database = open_database(&*self.disk, &self.dir, DATABASE, CATALOGUE_CACHE_BYTES)?;
         let transaction = durable(database.begin_write()?)?;
         schema::create_tables(&transaction)?;
-        if transaction.open_table(schema::SERIAL)?.get(())?.is_none() {
-            // The runs of an earlier database name serial numbers that this one will give out again.
-            self.disk.remove_dir_all(&ids)?;
-        }
-        self.disk.sync_dir(&self.dir)?;
+        upgrade::convert_tables(&transaction)?;
         let mut hours = BTreeMap::new();
         for row in transaction.open_table(schema::HOURS)?.iter()? {
             let (bucket, row) = row?;
             hours.insert(Bucket(bucket.value()), schema::decode_hour(row.value())?.0);
         }
+        write::remove_strays(&transaction, hours.keys().copied())?;
+        let (mut weeks, mut named) = (BTreeSet::new(), Vec::new());
+        let table = transaction.open_table(schema::WEEKS)?;
+        for row in table.iter()? {
+            let week = row?.0.value();
+            named.extend(schema::Week::read(&table, week)?.files);
+            weeks.insert(week);
+        }
+        drop(table);
+        let ids = IdFiles::open(Arc::clone(&self.disk), self.dir.join(DIRECTORY), &named)?;
+        self.disk.sync_dir(&self.dir)?;
         transaction.commit()?;
-        let directory = ValueIndex::open(Arc::clone(&self.disk), &ids)?;
         *self.hours.lock() = Arc::new(hours);
+        *self.directory_work.lock() = DirectoryWork {
+            growing: weeks.last().copied(),
+            weeks,
+            may_compact: true,
+        };
         Ok(Files {
             database,
-            directory,
+            ids,
+            merge: Mutex::default(),
         })
     }
 
@@ -132,7 +153,7 @@ impl Catalogue {
     pub fn bytes(&self) -> u64 {
         self.files.get().as_ref().map_or(0, |files| {
             let database = self.disk.allocated(&self.dir.join(DATABASE));
-            database.unwrap_or(0) + files.directory.bytes()
+            database.unwrap_or(0) + files.ids.bytes()
         })
     }
 

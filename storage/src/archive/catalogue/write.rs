@@ -1,6 +1,7 @@
 //! Adds to the catalogue what a node has downloaded or counted. One caller at a time adds hours and heads.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,14 +10,13 @@ use spandrel_model::ids::Bucket;
 
 use super::read::manifest_in;
 use super::schema::{
-    ARCHIVES, CONTINUED, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, VOCABULARIES,
-    encode_archives, encode_census, encode_hour, week,
+    ARCHIVES, CONTINUED, COUNTS, FREED, HEADS, HOURS, IDS, LACKING, PLACES, PlacedArchive,
+    VOCABULARIES, WEEKS, Week, encode_archives, encode_census, encode_hour, week,
 };
 use super::{Catalogue, CatalogueHour};
 use crate::archive::Vocabulary;
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
-use crate::archive::limits::DIRECTORY_STEP_IDS;
 use crate::archive::manifest::{ArchiveId, Manifest};
 use crate::block::{BlockError, Census};
 
@@ -35,13 +35,34 @@ impl Catalogue {
         let ArchiveId { bucket, hash, .. } = head.entry.id;
         self.using(|files| {
             files.write(|transaction| {
+                if transaction
+                    .open_table(HEADS)?
+                    .get((bucket.0, hash))?
+                    .is_some()
+                {
+                    return Ok(());
+                }
                 let mut ids = transaction.open_table(IDS)?;
                 for (group, bytes) in (first..).zip(groups) {
                     ids.insert((bucket.0, hash, group), bytes.as_ref())?;
                 }
-                head_bytes.map_or(Ok(()), |bytes| add_head(transaction, head, bytes))
+                let added: u64 = groups.iter().map(|group| group.len() as u64).sum();
+                change_freed(transaction, |freed| freed.saturating_sub(added))?;
+                let Some(bytes) = head_bytes else {
+                    return Ok(());
+                };
+                // The first groups are gone if the catalogue was opened again meanwhile. The archive then stays lacking.
+                let stored = ids.range((bucket.0, hash, 0)..=(bucket.0, hash, u64::MAX))?;
+                if stored.count() as u64 == head.ids.run.groups() {
+                    add_head(transaction, head, bytes)?;
+                }
+                Ok(())
             })
-        })
+        })?;
+        let mut work = self.directory_work.lock();
+        let before = work.growing.replace(week(bucket));
+        work.weeks.extend(before.into_iter().chain([week(bucket)]));
+        Ok(())
     }
 
     /// Stores the vocabularies of those archives that it still has.
@@ -91,6 +112,7 @@ impl Catalogue {
                 let listed = archives.map(|entry| entry.id.hash).collect();
                 remove_unlisted(transaction, bucket, &listed)
             })?;
+            self.directory_work.lock().weeks.insert(week(bucket));
             let mut hours = self.hours.lock();
             let mut changed = (**hours).clone();
             changed.remove(&bucket);
@@ -126,28 +148,34 @@ fn add_head(transaction: &WriteTransaction, head: &Head, bytes: &[u8]) -> Result
     heads.insert((id.bucket.0, id.hash), bytes)?;
     let mut lacking = transaction.open_table(LACKING)?;
     lacking.remove((id.tenant.as_str(), id.bucket.0, id.hash))?;
+    place(transaction, head)
+}
 
-    let (mut serials, mut shares) = (
-        transaction.open_table(SERIAL)?,
-        transaction.open_table(SHARES)?,
-    );
-    let mut serial = serials.get(())?.map_or(0, |last| last.value().0);
-    let run = &head.ids.run;
-    let of = run
-        .entries()
-        .div_ceil(DIRECTORY_STEP_IDS)
-        .clamp(1, run.groups());
-    for number in 0..of {
-        serial += 1;
-        let archive = id.clone();
-        let share = Share {
-            archive,
-            number,
-            of,
-        };
-        shares.insert((week(id.bucket), serial), share.encode().as_slice())?;
-    }
-    serials.insert((), (serial, week(id.bucket)))?;
+/// Gives an archive the next places of its week. Its ids must be in the database.
+pub(super) fn place(transaction: &WriteTransaction, head: &Head) -> Result<(), BlockError> {
+    let (number, run) = (week(head.entry.id.bucket), &head.ids.run);
+    let mut weeks = transaction.open_table(WEEKS)?;
+    let mut week = Week::read(&weeks, number)?;
+    let archive = PlacedArchive {
+        id: head.entry.id.clone(),
+        places: week.next_place..week.next_place + run.places().max(1),
+        entries: run.entries(),
+        layout: run.id_layout(),
+    };
+    let mut places = transaction.open_table(PLACES)?;
+    places.insert((number, week.next_place), archive.encode().as_slice())?;
+    week.next_place = archive.places.end;
+    weeks.insert(number, week.encode().as_slice())?;
+    Ok(())
+}
+
+pub(super) fn change_freed(
+    transaction: &WriteTransaction,
+    change: impl FnOnce(u64) -> u64,
+) -> Result<(), BlockError> {
+    let mut table = transaction.open_table(FREED)?;
+    let before = table.get(())?.map_or(0, |row| row.value());
+    table.insert((), change(before))?;
     Ok(())
 }
 
@@ -197,17 +225,31 @@ fn add_hour(
     Ok(())
 }
 
-/// Removes heads, vocabularies, lists and ids. Their shares stay until their week is empty.
+/// Removes heads, vocabularies, places, lists and ids. Files keep the ids until they are merged again.
 pub(super) fn remove_unlisted(
     transaction: &WriteTransaction,
     Bucket(bucket): Bucket,
     listed: &BTreeSet<u128>,
 ) -> Result<(), BlockError> {
+    let mut has_removed = false;
     for table in [HEADS, VOCABULARIES] {
         let hashes = (bucket, 0)..=(bucket, u128::MAX);
         transaction
             .open_table(table)?
-            .retain_in(hashes, |(_, hash), _| listed.contains(&hash))?;
+            .retain_in(hashes, |(_, hash), _| {
+                has_removed |= !listed.contains(&hash);
+                listed.contains(&hash)
+            })?;
+    }
+    if has_removed {
+        let week = week(Bucket(bucket));
+        let is_gone =
+            |PlacedArchive { id, .. }| id.bucket.0 == bucket && !listed.contains(&id.hash);
+        transaction
+            .open_table(PLACES)?
+            .retain_in((week, 0)..=(week, u64::MAX), |_, row| {
+                !PlacedArchive::decode(row).is_ok_and(is_gone)
+            })?;
     }
     transaction
         .open_table(CONTINUED)?
@@ -215,4 +257,27 @@ pub(super) fn remove_unlisted(
     let mut ids = transaction.open_table(IDS)?;
     let groups = (bucket, 0, 0)..=(bucket, u128::MAX, u64::MAX);
     Ok(ids.retain_in(groups, |(_, hash, _), _| listed.contains(&hash))?)
+}
+
+/// Removes the heads that were downloaded for an hour that never followed.
+pub(super) fn remove_strays(
+    transaction: &WriteTransaction,
+    hours: impl Iterator<Item = Bucket>,
+) -> Result<(), BlockError> {
+    let first_in = |buckets: Range<u32>| -> Result<Option<u32>, BlockError> {
+        let heads = transaction.open_table(HEADS)?;
+        let first = heads.range((buckets.start, 0)..(buckets.end, 0))?.next();
+        Ok(first.transpose()?.map(|(key, _)| key.value().0))
+    };
+    let mut from = 0;
+    for Bucket(hour) in hours.chain([Bucket(u32::MAX)]) {
+        while from < hour
+            && let Some(stray) = first_in(from..hour)?
+        {
+            remove_unlisted(transaction, Bucket(stray), &BTreeSet::new())?;
+            from = stray.max(from).saturating_add(1);
+        }
+        from = hour.saturating_add(1);
+    }
+    Ok(())
 }
