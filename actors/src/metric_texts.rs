@@ -40,6 +40,10 @@ const PLAIN: &[(&str, &str)] = &[
         "Failed traces whose neighbours the linker no longer looks for, because it has too many",
     ),
     (
+        "spandrel_blocks_given_total",
+        "Blocks that were removed because a node with an emptier disk took them",
+    ),
+    (
         "spandrel_inventory_buckets_total",
         "Buckets that were compared with every other holder",
     ),
@@ -120,6 +124,12 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
         &[],
     ),
     (
+        "spandrel_link_sent_bytes_total",
+        "Bytes sent to other nodes, by whether these are in another zone",
+        "to",
+        &["same_zone", "other_zone"],
+    ),
+    (
         "spandrel_link_sessions_ended_total",
         "Sessions with other nodes that have ended",
         "reason",
@@ -176,6 +186,10 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
 ];
 
 const GAUGES: &[(&str, &str)] = &[
+    (
+        "spandrel_bound_reached",
+        "1 if the node was short of this in the last ten minutes; its status names a setting that would do",
+    ),
     (
         "spandrel_cold_bytes",
         "Bytes of all archives in the cold store; the same on every node",
@@ -238,6 +252,10 @@ const GAUGES: &[(&str, &str)] = &[
     (
         "spandrel_disk_size_bytes",
         "Size of the disk that has the data directory",
+    ),
+    (
+        "spandrel_inventory_age_seconds",
+        "The longest time for which an hour has not been compared with its other holders",
     ),
     (
         "spandrel_blocks_lost",

@@ -215,6 +215,12 @@ pub trait Link: Send + Sync + 'static {
     /// From now on refuses nodes that speak only older versions of the links, and ends their sessions.
     fn require_version(&self, _version: u16) {}
 
+    /// The bytes of requests, responses and pings that were sent to each node since the last call. Handshakes and the
+    /// headers of TLS and TCP are not counted.
+    fn take_sent_bytes(&self) -> BTreeMap<NodeId, u64> {
+        BTreeMap::new()
+    }
+
     /// Ends all sessions, drops the handler and closes the listener; later calls fail as `Unreachable`.
     async fn close(&self) {}
 }

@@ -122,6 +122,7 @@ impl ControllerState {
             return;
         }
         self.update_links(&cluster);
+        self.count_sent_bytes(&cluster);
         self.keep_registered(&cluster, myself);
         self.report_waiting_shards(&cluster);
         self.report_majority();
@@ -129,6 +130,20 @@ impl ControllerState {
         let leads = self.arguments.settings.leads();
         if let Some(leading_for) = self.leadership.check(leads, Instant::now()) {
             self.perform_duties(&cluster, leading_for, myself);
+        }
+    }
+
+    /// Counts what the links have sent to other members, by whether it has left this node's zone.
+    fn count_sent_bytes(&self, cluster: &ClusterState) {
+        let zone = |node| cluster.nodes.get(&node).map(|record| &record.zone);
+        let own = zone(self.arguments.registration.node.node);
+        for (node, bytes) in self.arguments.link.take_sent_bytes() {
+            let to = match own.zip(zone(node)) {
+                Some((own, theirs)) if own == theirs => "same_zone",
+                Some(_) => "other_zone",
+                None => continue,
+            };
+            counter!("spandrel_link_sent_bytes_total", "to" => to).increment(bytes);
         }
     }
 

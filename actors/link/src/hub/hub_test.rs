@@ -56,6 +56,25 @@ async fn a_call_is_answered_in_both_classes_and_directions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn sent_bytes_are_counted_once_also_after_their_session_has_ended() {
+    const REQUEST: usize = 100_000;
+    const RESPONSE: usize = 30_000;
+    let (_network, one, mut two) = pair().await;
+    for class in [LinkClass::Control, LinkClass::Bulk] {
+        let response = tokio::spawn(one.call(2, class, vec![0; REQUEST], DEADLINE));
+        let reply = two.next_call().await.reply;
+        reply.send(Ok(vec![0; RESPONSE].into())).unwrap();
+        response.await.unwrap().unwrap();
+    }
+    one.hub.stop().await;
+    for (from, to, payload) in [(&one, NodeId(2), REQUEST), (&two, NodeId(1), RESPONSE)] {
+        let (sent, least) = (from.hub.take_sent_bytes()[&to], 2 * payload as u64);
+        assert!((least..least + 10_000).contains(&sent), "{sent}");
+        assert_eq!(from.hub.take_sent_bytes().values().sum::<u64>(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_arrive_in_the_order_in_which_they_were_made() {
     let (_network, one, mut two) = pair().await;
     // Large and small requests: small ones must not overtake large ones that wait for credit.

@@ -296,6 +296,11 @@ impl Link for Hub {
         dispatcher.announce();
     }
 
+    fn take_sent_bytes(&self) -> BTreeMap<NodeId, u64> {
+        let peer_table = &self.connector.dispatcher.peer_table;
+        peer_table.lock().take_sent_bytes()
+    }
+
     async fn close(&self) {
         self.stop().await;
     }

@@ -38,6 +38,8 @@ pub(crate) struct PeerTable {
     removed: BTreeSet<NodeId>,
     /// All open sessions, by the token of incoming calls.
     sessions: BTreeMap<Token, Arc<Session>>,
+    /// Bytes that ended sessions have sent to peers, until [`Self::take_sent_bytes`].
+    sent_bytes: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Debug)]
@@ -201,6 +203,22 @@ impl PeerTable {
     /// Forgets a session whose transport has stopped.
     pub(crate) fn remove_session(&mut self, session: &Session) {
         self.sessions.remove(&session.facts.own_token);
+        if let Some(node) = session.facts.peer
+            && self.peers.contains_key(&node)
+        {
+            *self.sent_bytes.entry(node).or_default() += session.monitor.take_sent_bytes();
+        }
+    }
+
+    /// The bytes that were sent to each node since the last call.
+    pub(crate) fn take_sent_bytes(&mut self) -> BTreeMap<NodeId, u64> {
+        let mut sent = std::mem::take(&mut self.sent_bytes);
+        for session in self.sessions.values() {
+            if let Some(node) = session.facts.peer {
+                *sent.entry(node).or_default() += session.monitor.take_sent_bytes();
+            }
+        }
+        sent
     }
 
     pub(crate) fn sessions(&self) -> impl Iterator<Item = &Arc<Session>> {

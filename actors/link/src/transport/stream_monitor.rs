@@ -1,4 +1,4 @@
-//! Wraps the stream of a session: records when bytes arrive, and can close both directions at once.
+//! Wraps the stream of a session: records when bytes arrive, counts those that are sent, and can close both directions at once.
 //!
 //! Without the second the queue of a peer that stopped reading would stay in memory: the transport's writer blocks in
 //! the middle of a frame for as long as the kernel lets it.
@@ -20,6 +20,8 @@ pub(crate) struct StreamMonitor {
     started: Instant,
     /// Nanoseconds from `started` to the last arrival of bytes.
     last_received_nanos: AtomicU64,
+    /// Bytes that were written since [`Self::take_sent_bytes`].
+    sent_bytes: AtomicU64,
     closed: AtomicBool,
     reader: AtomicWaker,
     writer: AtomicWaker,
@@ -30,6 +32,7 @@ impl StreamMonitor {
         Arc::new(Self {
             started: Instant::now(),
             last_received_nanos: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             writer: AtomicWaker::new(),
@@ -59,6 +62,11 @@ impl StreamMonitor {
         self.started + std::time::Duration::from_nanos(nanos)
     }
 
+    /// The bytes that were written since the last call.
+    pub(crate) fn take_sent_bytes(&self) -> u64 {
+        self.sent_bytes.swap(0, Ordering::Relaxed)
+    }
+
     /// Closes both directions: the reader sees the end of the stream, the writer an error.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
@@ -68,6 +76,13 @@ impl StreamMonitor {
 
     fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
+    }
+
+    fn record_sent(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        written
     }
 
     fn record_received(&self) {
@@ -125,7 +140,8 @@ impl AsyncWrite for WatchedWriter {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.poll_open(context)?;
-        Pin::new(&mut self.inner).poll_write(context, bytes)
+        let written = Pin::new(&mut self.inner).poll_write(context, bytes);
+        self.monitor.record_sent(written)
     }
 
     fn poll_write_vectored(
@@ -134,7 +150,8 @@ impl AsyncWrite for WatchedWriter {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.poll_open(context)?;
-        Pin::new(&mut self.inner).poll_write_vectored(context, buffers)
+        let written = Pin::new(&mut self.inner).poll_write_vectored(context, buffers);
+        self.monitor.record_sent(written)
     }
 
     fn is_write_vectored(&self) -> bool {
