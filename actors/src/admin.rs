@@ -41,7 +41,7 @@ fn unavailable(reason: impl std::fmt::Display) -> PortError {
 }
 
 impl AdminPort {
-    /// The table of the members, with the lost blocks of those that answer.
+    /// The table of the members, with the lost blocks and the copies of those that answer.
     async fn view(&self) -> ClusterView {
         let mut view = self.member.view().await;
         let peers = &Peers {
@@ -49,13 +49,12 @@ impl AdminPort {
         };
         let asked = view.nodes.iter_mut().map(|one| async move {
             if one.node == self.shared.node {
-                one.lost_blocks = self
-                    .shared
-                    .copy_progress
-                    .lost_for_good
-                    .load(Ordering::Relaxed);
+                let progress = &self.shared.copy_progress;
+                one.lost_blocks = progress.lost_for_good.load(Ordering::Relaxed);
+                one.copying = *progress.copying.lock();
             } else if one.version.is_some() && !self.member.link.is_older(one.node, VERSION_0_3) {
-                one.lost_blocks = peers.lost_blocks(one.node).await.unwrap_or(0);
+                (one.lost_blocks, one.copying) =
+                    peers.older_data(one.node).await.unwrap_or_default();
             }
         });
         join_all(Vec::from_iter(asked)).await;
@@ -111,6 +110,7 @@ impl Admin for AdminPort {
             retention_seconds: state.retention_seconds,
             expiry_paused_because: self.clock.pause(),
             oldest_release: first_release(required_version(&state)).to_owned(),
+            bounds: shared.bounds.current(),
         }
     }
 

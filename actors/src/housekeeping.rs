@@ -11,7 +11,7 @@ use spandrel_cluster::placement::has_enough_without;
 use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site};
+use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Shortage, Site};
 use tokio::sync::watch;
 
 use crate::backlogs::Backlogs;
@@ -21,6 +21,7 @@ use crate::limits::{
 };
 use crate::membership::under_replicated_shards;
 use crate::node::NodeOptions;
+use crate::shortages::{CreditNeed, journal_for_window, watch_block_filters};
 use crate::tenants::{Shares, StorageLimits, TokenExpiries};
 
 /// Rounds between two trims: a trim checks every slice.
@@ -50,6 +51,7 @@ pub(crate) struct HousekeeperState {
     room: DiskRoom,
     tokens: TokenExpiries,
     backlogs: Backlogs,
+    credit_need: CreditNeed,
 }
 
 pub(crate) struct Round;
@@ -73,6 +75,7 @@ impl Actor for Housekeeper {
             room: DiskRoom::default(),
             tokens: TokenExpiries::default(),
             backlogs: Backlogs::default(),
+            credit_need: CreditNeed::default(),
         })
     }
 
@@ -85,6 +88,8 @@ impl Actor for Housekeeper {
         state.round += 1;
         state.watch_disk();
         state.update_pressure();
+        state.credit_need.watch(&state.arguments.shared);
+        state.arguments.shared.bounds.report();
         state.backlogs.report(&state.arguments.shared);
         state.renew_shares();
         state.divide_budgets();
@@ -185,6 +190,7 @@ impl HousekeeperState {
         gauge!("spandrel_hours_lacking_copies").set(lacking_buckets(&state, oldest) as f64);
         let others_can = has_enough_without(&state, &[shared.node]);
         shared.pressure.disk.set(room, others_can);
+        shared.pressure.disk.set_fill(free, space.total, reserve);
         match room {
             _ if room == before => {}
             DiskRoom::Enough => {
@@ -267,14 +273,21 @@ fn clean(shared: &Shared, options: &NodeOptions, trims: bool) {
     }
     let window = shared.storage.recovery_window_nanos;
     let (journal, most) = (&shared.storage.journal, options.journal_max_bytes);
+    let (bytes, since) = (journal.bytes_on_disk(), journal.covered_since());
     let trimmed = shared
         .storage
         .checkpoints
         .trim_with(|needed| journal.trim(needed, window, most, shared.env.expiry_time()));
     match trimmed {
         Ok(trimmed) => {
-            counter!("spandrel_journal_slices_trimmed_total").increment(trimmed.len() as u64)
+            counter!("spandrel_journal_slices_trimmed_total").increment(trimmed.len() as u64);
+            let mut last_commits = trimmed.iter().filter_map(|slice| slice.last_commit);
+            if bytes > most && last_commits.any(|last| last > shared.window_start()) {
+                let enough = journal_for_window(bytes, now.since(since), window);
+                shared.bounds.note(Shortage::Journal, enough);
+            }
         }
         Err(error) => tracing::error!(%error, "journal not trimmed"),
     }
+    watch_block_filters(shared);
 }

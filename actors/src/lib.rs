@@ -12,6 +12,8 @@
 //! | `linker` | keeps the traces that are linked to a failed one |
 //! | `dry_run` | replays the journal under a policy that is tried |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
+//! | `locator_runs` | when large blocks may take a form that 0.2 cannot read |
+//! | `shortages` | the memory and the journal that a node would need, if it has too little |
 //! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
 //! | `clock` | pauses expiry after a leap of the clock |
 //! | [`directory`] | refuses a directory without its settings, or of a later version |
@@ -44,6 +46,7 @@ mod identity;
 mod index_lag;
 pub mod limits;
 mod linker;
+mod locator_runs;
 pub mod membership;
 mod metric_texts;
 mod node;
@@ -52,6 +55,7 @@ mod pruning;
 #[cfg(test)]
 mod query_test;
 mod recovery;
+mod shortages;
 mod starting;
 mod sweeper;
 mod tenants;

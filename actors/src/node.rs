@@ -19,7 +19,8 @@ use spandrel_pages::Pages;
 use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer, ServedTerms};
 use spandrel_raft::state::NodeAddresses;
 use spandrel_raft::{ClusterSeed, ClusterState, Settings};
-use spandrel_runtime::{Env, Shared, StartPhase, compile};
+use spandrel_runtime::budget::files::FileBudget;
+use spandrel_runtime::{ConnectionPlaces, Env, Shared, StartPhase, compile};
 use spandrel_shards::{Shards, replay};
 
 use crate::admin::AdminPort;
@@ -41,7 +42,8 @@ use crate::tenants::{AccessPort, Callers, Changes, Peers, TenantsPort};
 pub struct NodeOptions {
     /// The directory with all data of the node.
     pub data_dir: PathBuf,
-    /// Bytes of the credit pool for requests, entries and queries.
+    /// Bytes of the credit pool for requests, entries and queries. Above the default, the caches grow with it, as
+    /// [`MemoryBudget`](spandrel_runtime::budget::memory::MemoryBudget) says.
     pub credit_bytes: u64,
     /// Bytes of the cache for decoded journal frames.
     pub frame_cache_bytes: usize,
@@ -260,6 +262,13 @@ impl Node {
     #[must_use]
     pub fn ingest(&self) -> Arc<dyn Ingest> {
         self.shards.ingest(self.options.require_tenant)
+    }
+
+    /// The places for the connections of clients. Each call makes new ones, so all listeners must share one result.
+    #[must_use]
+    pub fn connections(&self) -> ConnectionPlaces {
+        let (shared, limit) = (&self.shared, self.shared.env.disk.max_open_files());
+        ConnectionPlaces::new(FileBudget { limit }, &shared.pool, &shared.bounds)
     }
 
     /// The port for queries, which cover the whole cluster.

@@ -7,6 +7,8 @@ use spandrel_assembler::CompiledSettings;
 use spandrel_model::credit::CreditPool;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_raft::ClusterState;
+use spandrel_runtime::budget::files::FileBudget;
+use spandrel_runtime::budget::memory::{Cache, MemoryBudget};
 use spandrel_runtime::{Env, Shared, Storage};
 use spandrel_storage::block::{BlockOptions, BlockStore};
 use spandrel_storage::disk::{CountedDisk, GuardedDisk, Store};
@@ -14,7 +16,7 @@ use spandrel_storage::index::{IndexOptions, IndexStore};
 use spandrel_storage::journal::{Corruption, Journal, JournalOptions};
 use spandrel_storage::values::ValueIndex;
 
-use crate::limits::JOURNAL_SLICES;
+use crate::limits::{JOURNAL_SLICES, MOST_OPEN_SEGMENTS, OPEN_SEGMENT_BYTES};
 use crate::node::{NodeOptions, StartError, start_error};
 
 /// Wraps the disk, so that failed writes are counted, and a failed sync stops the process and is known to the next start.
@@ -51,6 +53,15 @@ fn slice_bytes(journal_max_bytes: u64) -> u64 {
     usual.min(journal_max_bytes / JOURNAL_SLICES)
 }
 
+fn index_options(memory: MemoryBudget) -> IndexOptions {
+    let usual = IndexOptions::default();
+    let more = memory.grown(Cache::Segments, 0) / OPEN_SEGMENT_BYTES;
+    IndexOptions {
+        max_open_segments: (usual.max_open_segments + more).min(MOST_OPEN_SEGMENTS),
+        ..usual
+    }
+}
+
 pub(crate) async fn open_storage(
     options: &Arc<NodeOptions>,
     env: &Env,
@@ -65,9 +76,11 @@ pub(crate) async fn open_storage(
     let (worker, outside, seed) = (Arc::clone(options), env.clone(), state.routing_key);
     let opened = env.block(move || {
         let (dir, disk, now) = (&worker.data_dir, &outside.disk, outside.now());
+        let (credit_bytes, limit) = (worker.credit_bytes, disk.max_open_files());
+        let (memory, files) = (MemoryBudget { credit_bytes }, FileBudget { limit });
         let journal = JournalOptions {
             slice_bytes: slice_bytes(worker.journal_max_bytes),
-            frame_cache_bytes: worker.frame_cache_bytes,
+            frame_cache_bytes: memory.grown(Cache::Frames, worker.frame_cache_bytes),
             filter_bytes: worker.filter_bytes,
             redb_cache_bytes: worker.store_cache_bytes,
             hash_seed: seed,
@@ -77,20 +90,22 @@ pub(crate) async fn open_storage(
         let journal = Journal::open(Arc::clone(disk), &dir.join("journal"), journal, now);
         let (journal, damage) =
             journal.map_err(|reason| start_error("open the journal")(&reason))?;
+        let usual = BlockOptions::default();
         let blocks = BlockOptions {
-            cache_bytes: worker.store_cache_bytes,
+            cache_bytes: memory.grown(Cache::BlockPages, worker.store_cache_bytes),
+            max_open_files: files.store_files(),
+            filter_bytes: memory.block_filter_bytes(),
+            summary_cache_bytes: memory.grown(Cache::Summaries, usual.summary_cache_bytes),
+            column_cache_bytes: memory.grown(Cache::Columns, usual.column_cache_bytes),
             boot,
-            ..BlockOptions::default()
+            ..usual
         };
         let blocks = BlockStore::open(Arc::clone(disk), &dir.join("blocks"), blocks);
         let blocks = blocks.map_err(|reason| start_error("open the blocks")(&reason))?;
-        let index = IndexStore::open(
-            Arc::clone(disk),
-            &dir.join("index"),
-            IndexOptions::default(),
-        );
+        let index = IndexStore::open(Arc::clone(disk), &dir.join("index"), index_options(memory));
         let index = index.map_err(|reason| start_error("open the index")(&reason))?;
-        let values = ValueIndex::open(Arc::clone(disk), &dir.join("values"));
+        let values =
+            ValueIndex::open_within(Arc::clone(disk), &dir.join("values"), files.store_files());
         let values = values.map_err(|reason| start_error("open the value index")(&reason))?;
         for (bucket, block_id, sequence) in index.buckets() {
             let failed = start_error("compare the blocks with the index");

@@ -231,6 +231,28 @@ async fn trimmed_verdicts_are_not_found() {
         receipt.missing[0].reason,
         spandrel_model::search::DROPS_HAVE_EXPIRED
     );
+    assert_eq!(node.node.admin().status().await.bounds, []);
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_names_a_journal_that_holds_less_than_its_window() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = TestClock::new();
+    let mut options = crate::support::options(dir.path(), ERRORS_ONLY);
+    options.journal_max_bytes = 8 << 10;
+    let started = spandrel_actors::Node::start(options, crate::support::environment(&clock));
+    let node = started.await.unwrap();
+    let node = crate::support::TestNode { node, clock };
+    node.send(&tenant(), &[span(1, 1, 0)]).await;
+    pass(12).await;
+    // A commit to the next slice closes this one.
+    node.clock.jump(crate::support::HOUR / 6);
+    node.send(&tenant(), &[span(2, 1, 0)]).await;
+    pass(30).await;
+    let bounds = node.node.admin().status().await.bounds;
+    let settings = Vec::from_iter(bounds.iter().map(|bound| &bound.setting));
+    assert_eq!(settings, ["--journal-max-bytes"]);
     node.node.stop().await;
 }
 

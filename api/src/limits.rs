@@ -361,14 +361,19 @@ pub const FRAME_BYTES: u32 = 1 << 20;
 pub const NARROW_FRAME_BYTES: u32 = 16_384;
 /// Most concurrent streams per connection.
 pub const MAX_CONCURRENT_STREAMS: u32 = 128;
-/// Most concurrent connections per listener; further ones wait to be accepted.
-pub const MAX_CONNECTIONS: usize = 1_000;
+/// Most concurrent connections of a listener for which no node decides, as during the start. Further ones wait.
+pub const MAX_CONNECTIONS: u64 = 1_000;
+/// Most bytes between two responses after which a connection without memory for large buffers stays open. Measured with
+/// HTTP/2: it keeps 35 KiB after an export of this size, and 58 KiB after one of 60 kB.
+pub const SMALL_REQUEST_BYTES: usize = 16 << 10;
 /// Most bytes of the headers of one request.
 pub const MAX_HEADER_BYTES: u32 = 32 << 10;
 /// Most headers of one HTTP/1 request.
 pub const MAX_HEADERS: usize = 64;
-/// Bytes that HTTP/1 buffers per connection.
+/// Bytes that HTTP/1 buffers for each of the [`WIDE_CONNECTIONS`].
 pub const HTTP1_BUFFER_BYTES: usize = 64 << 10;
+/// The same for other connections: just enough for the headers. With 64 KiB, an idle one kept 130 KiB (measured).
+pub const NARROW_HTTP1_BUFFER_BYTES: usize = MAX_HEADER_BYTES as usize;
 /// Milliseconds in which a new connection must send its first bytes. A silent one would keep its place for ever.
 pub const FIRST_BYTES_TIMEOUT_MS: u64 = 10_000;
 /// Milliseconds between two checks for the first bytes.
@@ -390,7 +395,8 @@ pub const KEEPALIVE_MS: u64 = 30_000;
 pub const KEEPALIVE_TIMEOUT_MS: u64 = 20_000;
 /// Milliseconds that open requests have to finish after shutdown began.
 pub const DRAIN_MS: u64 = 15_000;
-/// Milliseconds to wait after a failed accept (no file descriptors left).
+/// Milliseconds to wait after a failed accept (no file descriptors left), and between two attempts to get a place
+/// for a connection.
 pub const ACCEPT_PAUSE_MS: u64 = 50;
 
 /// Longest path under which a proxy shows the pages, in bytes. Each page repeats it about ten times, and real ones have

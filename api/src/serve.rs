@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use spandrel_model::ports::{ClientKind, Connections};
 use spandrel_model::tenancy::Right;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -17,7 +18,7 @@ use crate::native::{Addresses, Native};
 use crate::operations::Backend;
 use crate::otlp::{CorsOrigin, Exports};
 use crate::server::access::{Guard, Routes};
-use crate::server::connection::{Service, accept};
+use crate::server::connection::{Service, accept, fixed_places};
 use crate::server::cross_site::refuse_cross_site;
 use crate::server::ports::Ports;
 use crate::server::public_path::{InvalidPath, PublicPath};
@@ -51,6 +52,8 @@ pub struct ServeOptions {
     pub http_path: Option<PublicPath>,
     /// The certificate of the listeners; `None` for plain text alone.
     pub tls: Option<Arc<ServerTls>>,
+    /// Admits the connections of all listeners.
+    pub connections: Arc<dyn Connections>,
 }
 
 impl Default for ServeOptions {
@@ -61,6 +64,7 @@ impl Default for ServeOptions {
             http_names: Vec::new(),
             http_path: None,
             tls: None,
+            connections: fixed_places(),
         }
     }
 }
@@ -112,18 +116,25 @@ pub fn serve(
         let otlp = exporters(&ports, exports, options.cors_origins).await?;
 
         let (stop, stopped) = watch::channel(());
-        let accept = |name, listener, router| {
+        let accept = |name, listener, router, clients| {
             let service = Service {
                 router,
                 tls: options.tls.clone(),
+                clients,
+                places: Arc::clone(&options.connections),
             };
             accept(name, listener, service, stopped.clone())
         };
         let serving = async {
             tokio::join!(
-                accept("http", listeners.http, http),
-                accept("otlp_grpc", listeners.otlp_grpc, otlp.clone()),
-                accept("otlp_http", listeners.otlp_http, otlp),
+                accept("http", listeners.http, http, ClientKind::Query),
+                accept(
+                    "otlp_grpc",
+                    listeners.otlp_grpc,
+                    otlp.clone(),
+                    ClientKind::Exporter
+                ),
+                accept("otlp_http", listeners.otlp_http, otlp, ClientKind::Exporter),
             )
         };
         let stopping = async {

@@ -121,6 +121,12 @@ async fn memory_stays_bounded_and_every_trace_is_accounted_for() {
         "nothing was decided early: the test proves nothing"
     );
 
+    // and: the status says so
+    let bounds = client.status().await.unwrap().bounds;
+    let named = bounds.iter().find(|bound| bound.shortage == "credit");
+    let enough = spandrel_model::amount::parse_size(&named.unwrap().enough).unwrap();
+    assert!(enough > MEMORY_BYTES, "{bounds:?}");
+
     // and: every trace with an error is kept
     eprintln!("{} traces with an error", errors.traces().count());
     let answers = fetch_all(&client, &errors).await.unwrap();

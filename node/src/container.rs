@@ -3,9 +3,9 @@
 use std::path::{Component, Path};
 
 use spandrel_model::amount::format_size;
+use spandrel_runtime::limits::{DEFAULT_MEMORY_BYTES, MIB};
 
 use crate::config::NodeSettings;
-use crate::memory::{DEFAULT_MEMORY_BYTES, MIB};
 
 /// The limit in bytes; `None` without one.
 pub(crate) fn memory_limit_bytes() -> Option<u64> {

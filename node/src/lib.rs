@@ -30,7 +30,6 @@ pub mod key_file;
 pub mod link_streams;
 mod listener;
 mod local_token;
-pub mod memory;
 pub mod output;
 pub mod program;
 pub mod progress;

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use spandrel_actors::default_reserve_bytes;
 use spandrel_model::amount::format_size;
+use spandrel_runtime::limits::MIB;
 use spandrel_storage::disk::{Disk, RealDisk};
 
 use crate::config::{NodeSettings, NodeStartOptions};
-use crate::memory::MIB;
 
 /// Least size limit of the journal in bytes.
 pub(crate) const MIN_JOURNAL_BYTES: u64 = 64 * MIB;

@@ -42,6 +42,8 @@ impl Node {
         let [http, grpc, otlp_http, link] = [(); 4].map(|()| free_addr());
         let data_dir = home.join(directory);
         let mut process = Command::new("sh")
+            // The usual limit of a shell, which the node must raise.
+            .args(["-c", r#"ulimit -Sn 1024 && exec sh "$@""#, "sh"])
             .arg(format!("{DEPLOY}/entrypoint.sh"))
             .args(["--http-addr", &http, "--link-addr", &link])
             .args(["--otlp-grpc-addr", &grpc, "--otlp-http-addr", &otlp_http])

@@ -13,6 +13,7 @@ mod deploy;
 mod doctor;
 mod documents;
 mod explain;
+mod exporters;
 mod policies;
 mod searching;
 mod services;

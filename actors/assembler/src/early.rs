@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::Trigger;
 
@@ -12,7 +13,9 @@ use super::state::{Effects, ShardState, Step};
 impl ShardState {
     /// Decides open traces early, until about `bytes` of memory will be freed. The tenants that hold the most for their
     /// weight give way until all hold equally much for it.
-    pub fn free_memory(&mut self, bytes: u64, step: &Step<'_>, effects: &mut Effects) {
+    ///
+    /// Returns the byte-seconds that this saves: the memory of each trace, times how long it would have stayed open.
+    pub fn free_memory(&mut self, bytes: u64, step: &Step<'_>, effects: &mut Effects) -> u64 {
         let mut held = self.sum_open(Entry::memory_bytes);
         let weight = |tenant: u32| step.limits.of(&self.tenants[tenant as usize]).weight();
         let weighted = held.iter().map(|(tenant, held)| (*held, weight(*tenant)));
@@ -20,7 +23,7 @@ impl ShardState {
         for (tenant, held) in &mut held {
             *held = held.saturating_sub(fair.saturating_mul(weight(*tenant)));
         }
-        self.decide_early(held, Entry::memory_bytes, step, effects);
+        self.decide_early(held, Entry::memory_bytes, step, effects)
     }
 
     /// Decides traces early of the tenants that have more open ones than they may.
@@ -47,18 +50,20 @@ impl ShardState {
     }
 
     /// Decides open traces until each tenant has lost its `excess`, in the unit of `measure`. Traces with low priority come
-    /// first, those with errors last, and older ones before younger ones.
+    /// first, those with errors last, and older ones before younger ones. Returns the sum of their measures, each
+    /// multiplied by the seconds that the trace had left.
     fn decide_early(
         &mut self,
         mut excess: BTreeMap<u32, u64>,
         measure: fn(&Entry) -> u64,
         step: &Step<'_>,
         effects: &mut Effects,
-    ) {
+    ) -> u64 {
         excess.retain(|_, excess| *excess > 0);
         if !step.decides || excess.is_empty() {
-            return;
+            return 0;
         }
+        let mut saved = 0u64;
         let slots = (0u32..).zip(&self.slots);
         let open = slots.filter_map(|(slot, entry)| {
             let entry = entry
@@ -84,8 +89,22 @@ impl ShardState {
             if *left == 0 {
                 excess.remove(&entry.tenant);
             }
+            saved = saved.saturating_add(measure(entry).saturating_mul(left_ms(entry, step)));
             self.decide(slot, Trigger::Pressure, step, effects);
         }
+        saved / 1_000
+    }
+}
+
+/// Milliseconds until an open trace is decided, if it gets no more spans.
+fn left_ms(entry: &Entry, step: &Step<'_>) -> u64 {
+    let set = step.settings.policy(entry.policy_version).set();
+    let left = |since, ms: u64| ms.saturating_sub(step.now.since(since) / UnixNanos::PER_MILLI);
+    let until_old = left(entry.opened_at, set.decision_max_age_ms());
+    if entry.has_root {
+        until_old.min(left(entry.last_at, set.decision_idle_ms()))
+    } else {
+        until_old
     }
 }
 
@@ -157,6 +176,23 @@ mod tests {
             Verdict::Keep,
             "an error is kept under pressure"
         );
+    }
+
+    #[test]
+    fn the_saved_memory_counts_for_the_time_that_traces_had_left() {
+        let policy = spandrel_model::policy::PolicySet::parse(DEFAULT_POLICY, 1).unwrap();
+        // A root span, and a span whose root is missing.
+        for (parent, wait_ms) in [
+            (0, policy.decision_idle_ms()),
+            (7, policy.decision_max_age_ms()),
+        ] {
+            let mut shard = TestShard::new(DEFAULT_POLICY);
+            shard.send(1, &[span(1, parent)]);
+            let bytes: u64 = shard.state.entries().map(Entry::memory_bytes).sum();
+            shard.now = shard.now.plus(UnixNanos::PER_SECOND);
+            let saved = shard.step(|state, step, effects| state.free_memory(bytes, step, effects));
+            assert_eq!(saved, bytes * (wait_ms - 1_000) / 1_000);
+        }
     }
 
     #[test]

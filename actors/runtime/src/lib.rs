@@ -7,6 +7,7 @@
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 
 mod admission;
+pub mod budget;
 mod cold;
 mod counts;
 mod env;
@@ -21,6 +22,7 @@ mod status;
 mod storage;
 
 pub use admission::background::Background;
+pub use admission::connections::ConnectionPlaces;
 pub use admission::credit_wait::credit_for;
 pub use admission::disk_hang;
 pub use admission::disk_room::{DiskRoom, Watermarks};
@@ -52,6 +54,7 @@ pub use settings::rules_in_force::RulesInForce;
 pub use settings::samplers;
 pub use settings::samplers::Samplers;
 pub use shared::Shared;
+pub use status::bounds::{Bounds, Enough, Shortage};
 pub use status::copy_progress::CopyProgress;
 pub use status::gauges::{Gauges, Waiting};
 pub use status::label::label_value;

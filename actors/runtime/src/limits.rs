@@ -1,5 +1,7 @@
 //! Every limit of this crate, with its unit and its reason.
 
+use spandrel_storage::block::limits::{COLUMN_CACHE_BYTES, SUMMARY_CACHE_BYTES};
+
 /// Largest raw bytes of spans that are framed or read in the calling task instead of another thread: some 300 spans,
 /// 0.3 ms, about as long as the scan of a common request (measured).
 pub const INLINE_WORK_BYTES: usize = 256 * 1024;
@@ -197,3 +199,69 @@ pub const BACKLOG_SEARCH_MS: u64 = 90_000;
 pub const MAX_FLOW_INBOX: usize = 65_536;
 /// The waiting links take at most one part in this many of the credit pool's size.
 pub const FLOW_INBOX_SHARE: u64 = 64;
+
+/// A mebibyte in bytes.
+pub const MIB: u64 = 1 << 20;
+/// Memory limit of a node in bytes, unless a setting or a large container gives another.
+pub const DEFAULT_MEMORY_BYTES: u64 = 480 * MIB;
+/// The credit under that limit, in bytes. Caches grow only above it.
+pub const DEFAULT_CREDIT_BYTES: u64 = 148 * MIB;
+/// Least credit in bytes: the largest request by default.
+pub const LEAST_CREDIT_BYTES: u64 = 64 * MIB;
+/// Least memory limit of a node in bytes.
+pub const MIN_MEMORY_BYTES: u64 = FIXED_BYTES + LEAST_CREDIT_BYTES;
+/// Bytes for the page cache of the journal, and at least as many for the page cache of the blocks.
+pub const STORE_CACHE_BYTES: u64 = 24 * MIB;
+/// Least bytes for decoded journal frames.
+pub const FRAME_CACHE_BYTES: u64 = 16 * MIB;
+/// Bytes for everything without a budget of its own: the index writer, page builders, filters, the runtime. Measured in
+/// addition to the credit, caches included: 281 MiB with the default policy at 296,000 spans/s, 252 MiB with everything
+/// kept at 159,000. With 208 MiB here, a node that kept everything beside other work used 476 MiB in total, 4 below the
+/// limit.
+const UNBUDGETED_BYTES: u64 = 224 * MIB;
+/// Bytes that a node needs beside the least credit.
+pub const FIXED_BYTES: u64 = 2 * STORE_CACHE_BYTES
+    + FRAME_CACHE_BYTES
+    + (SUMMARY_CACHE_BYTES + COLUMN_CACHE_BYTES) as u64
+    + UNBUDGETED_BYTES;
+/// Bytes for the filters that find attribute values in journal frames, at the least memory limit: 180,000 varied spans.
+/// They are among the unbudgeted bytes.
+pub const LEAST_JOURNAL_FILTER_BYTES: u64 = 4 * MIB;
+/// They get one byte more for this many bytes of further credit: by default, enough for the spans that arrive at full rate
+/// while their traces are open.
+pub const JOURNAL_FILTER_SHARE: u64 = 3;
+/// Most bytes for those filters: 3 million spans.
+pub const MOST_JOURNAL_FILTER_BYTES: u64 = 64 * MIB;
+/// Bytes for the filters of blocks up to the default memory limit: 48 million traces. They are among the unbudgeted bytes.
+pub const BLOCK_FILTER_BYTES: usize = 64 << 20;
+/// The caches get one byte for this many bytes of credit above the default. The credit gets more, because a lack of it
+/// changes decisions, while a small cache only costs time.
+pub const CACHE_GROWTH_SHARE: u64 = 2;
+
+/// Connections to the HTTP port, and at least as many to the OTLP ports, whose buffers are among the unbudgeted bytes.
+pub const BUFFERED_CONNECTIONS: u64 = 1_000;
+/// Bytes that are set aside for each further such connection. Measured with TLS: 71 KiB for HTTP/2 after a large export,
+/// 125 KiB while an export waits for credit.
+pub const BUFFERED_CONNECTION_BYTES: u64 = 128 << 10;
+/// Credit of any other connection in bytes. Measured after an export of up to 16,000 bytes: at most 36 KiB, and 46 KiB
+/// with TLS.
+pub const PAID_CONNECTION_BYTES: u64 = 48 << 10;
+/// Most percent of the credit that they take: enough for 3,000 exporters by default, and too little to cause pressure.
+pub const PAID_CONNECTIONS_PERCENT: u64 = 66;
+
+/// Most open files of blocks, and as many of the value index: more than the hours of a week.
+pub const MOST_STORE_FILES: usize = 256;
+/// Each of the two takes at most one part in this many of the file limit. Closed files are opened again when needed.
+pub const STORE_FILES_SHARE: u64 = 8;
+/// Files that are left for the journal (40 slices by default), the links and the requests to an object store.
+pub const OTHER_FILES: u64 = 256;
+/// They also get one part in this many of the file limit, for large journals and clusters.
+pub const OTHER_FILES_SHARE: u64 = 32;
+/// The connections to the HTTP port get one part in this many of the file limit.
+pub const QUERY_CONNECTIONS_SHARE: u64 = 32;
+/// Fewest such connections: health checks, Prometheus and some browsers.
+pub const LEAST_QUERY_CONNECTIONS: u64 = 64;
+
+/// Milliseconds for which the status shows a bound after the node has last reached it, and after which the log repeats it.
+/// A journal that is too small shows only when a slice is deleted, at least every five minutes.
+pub const BOUND_SHOWN_MS: u64 = 600_000;

@@ -8,6 +8,7 @@ use spandrel_model::series::Steps;
 use spandrel_storage::byte_cache::ByteCache;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::budget::memory::{Cache, MemoryBudget};
 use crate::limits::SERIES_CACHE_BYTES;
 
 pub struct CachedSums {
@@ -24,13 +25,12 @@ pub struct CachedSums {
 
 pub struct SeriesCache(Mutex<ByteCache<u64, Arc<CachedSums>>>);
 
-impl Default for SeriesCache {
-    fn default() -> Self {
-        Self(Mutex::new(ByteCache::new(SERIES_CACHE_BYTES)))
-    }
-}
-
 impl SeriesCache {
+    pub(crate) fn new(memory: MemoryBudget) -> Self {
+        let bytes = memory.grown(Cache::Series, SERIES_CACHE_BYTES);
+        Self(Mutex::new(ByteCache::new(bytes)))
+    }
+
     pub fn get(&self, key: &str) -> Option<Arc<CachedSums>> {
         let found = self.0.lock().get(xxh3_64(key.as_bytes()));
         found.filter(|cached| cached.key == key)

@@ -14,6 +14,7 @@ use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
 use crate::admission::scans::Scans;
+use crate::budget::memory::MemoryBudget;
 use crate::cold::Archives;
 use crate::counts::Counts;
 use crate::env::Env;
@@ -24,6 +25,7 @@ use crate::series_cache::SeriesCache;
 use crate::settings::in_force::SettingsInForce;
 use crate::settings::rules_in_force::RulesInForce;
 use crate::settings::samplers::Samplers;
+use crate::status::bounds::Bounds;
 use crate::status::copy_progress::CopyProgress;
 use crate::status::gauges::Gauges;
 use crate::status::stage::{Stage, StageCounters};
@@ -42,6 +44,7 @@ pub struct Shared {
     /// Memory for requests, trace entries and queries.
     pub pool: Arc<CreditPool>,
     pub pressure: Pressure,
+    pub bounds: Arc<Bounds>,
     pub copy_progress: CopyProgress,
     /// Limits and use of the tenants.
     pub quotas: Quotas,
@@ -65,6 +68,7 @@ impl Shared {
         settings: Arc<CompiledSettings>,
         pool: Arc<CreditPool>,
     ) -> Self {
+        let credit_bytes = pool.capacity();
         Self {
             gauges: Gauges::new(storage.router.shards()),
             cold: Archives::new(&env, data_dir),
@@ -72,13 +76,14 @@ impl Shared {
             flows: FlowInbox::new(pool.capacity()),
             settings: SettingsInForce::new(settings),
             pressure: Pressure::default(),
+            bounds: Arc::default(),
             copy_progress: CopyProgress::default(),
             quotas: Quotas::default(),
             fair_shares: FairShares::new(pool.capacity()),
             error_reserve: ErrorReserve::new(&pool),
             scans: Scans::new(&pool, env.cores()),
             background: Background::new(env.cores()),
-            series_cache: SeriesCache::default(),
+            series_cache: SeriesCache::new(MemoryBudget { credit_bytes }),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
             stages: StageCounters::new(),
@@ -88,6 +93,11 @@ impl Shared {
             storage,
             pool,
         }
+    }
+
+    pub fn memory(&self) -> MemoryBudget {
+        let credit_bytes = self.pool.capacity();
+        MemoryBudget { credit_bytes }
     }
 
     /// The files of buckets before this one are needed by no tenant.

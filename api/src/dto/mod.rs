@@ -74,6 +74,7 @@ pub use self::tenants::{
     SamplingRow, SetLimitsRequest, SetSamplingRequest, SteeredService, TenantKeysResponse,
     TenantResponse,
 };
+pub use spandrel_model::cluster::Copying;
 
 /// Counters as decimal strings, because JavaScript's numbers are exact only up to 2^53.
 mod serde_with_decimal {
@@ -501,6 +502,9 @@ pub struct StatusResponse {
     /// The oldest release that starts on the node's directory, such as `0.2`. Nodes before 0.3 do not say it.
     #[serde(default)]
     pub oldest_release: Option<String>,
+    /// The settings that have limited the node in the last ten minutes, each with a value that would do.
+    #[serde(default)]
+    pub bounds: Vec<spandrel_model::ports::ReachedBound>,
     /// The port of OTLP/gRPC.
     #[serde(default)]
     pub otlp_grpc_port: u16,

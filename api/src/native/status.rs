@@ -41,6 +41,7 @@ impl StatusResponse {
             retention_seconds: status.retention_seconds,
             expiry_paused_because: status.expiry_paused_because,
             oldest_release: Some(status.oldest_release),
+            bounds: status.bounds,
             otlp_grpc_port: addresses.otlp_grpc.port(),
             otlp_http_port: addresses.otlp_http.port(),
         }

@@ -1,4 +1,4 @@
-//! Accepts connections up to a limit, serves them with limits, and drains them at shutdown.
+//! Accepts the connections that the node has a place for, serves them with limits, and drains them at shutdown.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -11,26 +11,29 @@ use axum::body::Body;
 use axum::http::{Request, Version};
 use axum::response::Response;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use socket2::{SockRef, TcpKeepalive};
+use spandrel_model::credit::CreditPool;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ports::{ClientKind, ConnectionPlace, Connections};
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
+use tokio_util::io::InspectReader;
 
 use crate::limits::{
     ACCEPT_PAUSE_MS, CONNECTION_WINDOW_BYTES, DRAIN_MS, FIRST_BYTES_PAUSE_MS,
     FIRST_BYTES_TIMEOUT_MS, FRAME_BYTES, HEADER_TIMEOUT_MS, HTTP1_BUFFER_BYTES, KEEPALIVE_MS,
     KEEPALIVE_TIMEOUT_MS, MAX_CONCURRENT_STREAMS, MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_HEADERS,
-    NARROW_FRAME_BYTES, NARROW_WINDOW_BYTES, STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S,
-    WIDE_CONNECTIONS,
+    NARROW_FRAME_BYTES, NARROW_HTTP1_BUFFER_BYTES, NARROW_WINDOW_BYTES, SMALL_REQUEST_BYTES,
+    STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
 };
 use crate::server::drain_body::DrainedBody;
 use crate::server::error::ApiError;
@@ -56,6 +59,25 @@ pub(crate) struct Encrypted;
 pub(crate) struct Service {
     pub(crate) router: Router,
     pub(crate) tls: Option<Arc<ServerTls>>,
+    pub(crate) clients: ClientKind,
+    pub(crate) places: Arc<dyn Connections>,
+}
+
+/// A fixed number of places, for a listener without a node.
+#[derive(Debug)]
+struct FixedPlaces(Arc<CreditPool>);
+
+pub(crate) fn fixed_places() -> Arc<dyn Connections> {
+    Arc::new(FixedPlaces(CreditPool::new(MAX_CONNECTIONS)))
+}
+
+impl Connections for FixedPlaces {
+    fn place(&self, _: ClientKind) -> Option<ConnectionPlace> {
+        Some(ConnectionPlace {
+            keeps_buffers: true,
+            held: vec![self.0.try_take(1)?],
+        })
+    }
 }
 
 /// Serves connections until the sender of `stopped` is dropped, then waits for open requests.
@@ -89,28 +111,15 @@ pub(crate) fn accept_until_stopped<'a>(
     mut stopped: watch::Receiver<()>,
 ) -> BoxFuture<'a, JoinSet<()>> {
     async move {
-        let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let open = Arc::new(AtomicUsize::new(0));
         let mut connections = JoinSet::new();
         loop {
-            let next = async {
-                let place = Arc::clone(&places).acquire_owned().await;
-                (place, listener.accept().await)
-            };
-            let (place, accepted) = tokio::select! {
+            let (accepted, place) = tokio::select! {
                 biased;
                 _ = stopped.changed() => return connections,
-                next = next => next,
+                next = next_connection(name, listener, &service) => next,
             };
             while connections.try_join_next().is_some() {}
-            let (stream, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(listener = name, %error, "accepting a connection failed");
-                    tokio::time::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
-                    continue;
-                }
-            };
             let wide = open.fetch_add(1, Ordering::Relaxed) < WIDE_CONNECTIONS;
             let counted = ConnectionGuard {
                 name,
@@ -119,13 +128,42 @@ pub(crate) fn accept_until_stopped<'a>(
             telemetry::connections(name, 1.0);
             let (service, stopped) = (service.clone(), stopped.clone());
             connections.spawn(async move {
+                let windows = match (wide, place.keeps_buffers) {
+                    (true, _) => &WIDE,
+                    (false, true) => &NARROW,
+                    (false, false) => &SMALL,
+                };
                 let _held = (place, counted);
-                let windows = if wide { &WIDE } else { &NARROW };
-                serve_connection(service, windows, (stream, peer), stopped).await;
+                serve_connection(service, windows, accepted, stopped).await;
             });
         }
     }
     .boxed()
+}
+
+/// Accepts a connection, and waits for its place. Meanwhile further clients wait in the queue of the kernel.
+async fn next_connection(
+    name: &'static str,
+    listener: &TcpListener,
+    service: &Service,
+) -> ((TcpStream, SocketAddr), ConnectionPlace) {
+    let pause = Duration::from_millis(ACCEPT_PAUSE_MS);
+    let mut has_warned = false;
+    let accepted = loop {
+        match listener.accept().await {
+            Ok(accepted) => break accepted,
+            Err(_) if has_warned => {}
+            Err(error) => tracing::warn!(listener = name, %error, "accepting a connection failed"),
+        }
+        has_warned = true;
+        tokio::time::sleep(pause).await;
+    };
+    loop {
+        if let Some(place) = service.places.place(service.clients) {
+            return (accepted, place);
+        }
+        tokio::time::sleep(pause).await;
+    }
 }
 
 struct ConnectionGuard {
@@ -140,24 +178,52 @@ impl Drop for ConnectionGuard {
     }
 }
 
-/// Sizes of HTTP/2 in bytes.
+/// The sizes of a connection in bytes. The first three are those of HTTP/2.
 struct Windows {
     stream: u32,
     connection: u32,
     frame: u32,
+    http1_buffer: usize,
+    /// The connection ends after a larger request, because the server library never shrinks its buffers.
+    request: usize,
 }
 
 const WIDE: Windows = Windows {
     stream: STREAM_WINDOW_BYTES,
     connection: CONNECTION_WINDOW_BYTES,
     frame: FRAME_BYTES,
+    http1_buffer: HTTP1_BUFFER_BYTES,
+    request: usize::MAX,
 };
 
 const NARROW: Windows = Windows {
     stream: NARROW_WINDOW_BYTES,
     connection: NARROW_WINDOW_BYTES,
     frame: NARROW_FRAME_BYTES,
+    http1_buffer: NARROW_HTTP1_BUFFER_BYTES,
+    request: usize::MAX,
 };
+
+const SMALL: Windows = Windows {
+    request: SMALL_REQUEST_BYTES,
+    ..NARROW
+};
+
+/// Counts the bytes that a connection has received since its last response.
+#[derive(Default)]
+struct Received {
+    bytes: AtomicUsize,
+    too_many: Notify,
+}
+
+impl Received {
+    fn add(&self, bytes: usize, most: usize) {
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if before.saturating_add(bytes) > most {
+            self.too_many.notify_one();
+        }
+    }
+}
 
 fn builder(windows: &Windows) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
@@ -166,7 +232,7 @@ fn builder(windows: &Windows) -> Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(HEADER_TIMEOUT_MS))
         .max_headers(MAX_HEADERS)
-        .max_buf_size(HTTP1_BUFFER_BYTES);
+        .max_buf_size(windows.http1_buffer);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -198,6 +264,12 @@ async fn serve_connection(
         return;
     };
     let is_encrypted = matches!(stream, Either::Right(_));
+    let received = Arc::new(Received::default());
+    let counted = Arc::clone(&received);
+    let stream = InspectReader::new(stream, move |read: &[u8]| {
+        counted.add(read.len(), windows.request)
+    });
+    let answered = Arc::clone(&received);
     let answer = service_fn(move |request: Request<Incoming>| {
         let mut request = DrainedBody::wrap(request).map(Body::new);
         let chunk = match request.version() {
@@ -209,13 +281,16 @@ async fn serve_connection(
         if is_encrypted {
             request.extensions_mut().insert(Encrypted);
         }
-        grpc_web::route(router.clone(), request)
+        let answered = Arc::clone(&answered);
+        let response = grpc_web::route(router.clone(), request);
+        response.inspect(move |_| answered.bytes.store(0, Ordering::Relaxed))
     });
     let builder = builder(windows);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answer));
+    let (stop, too_many) = (pin!(stopped.changed()), pin!(received.too_many.notified()));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        _ = stopped.changed() => {
+        _ = select(stop, too_many) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -291,6 +366,8 @@ mod tests {
         let service = Service {
             router: Router::new(),
             tls: None,
+            clients: ClientKind::Query,
+            places: fixed_places(),
         };
         tokio::spawn(accept("test", listener, service, stopped));
         (stop, TcpStream::connect(addr).await.unwrap())
@@ -312,6 +389,40 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_connection_with_small_buffers_ends_after_answering_a_large_request() {
+        let echo = async |body: bytes::Bytes| {
+            // An export waits for the journal.
+            tokio::task::yield_now().await;
+            format!("<{}>", body.len())
+        };
+        let service = Service {
+            router: Router::new().fallback(echo),
+            tls: None,
+            clients: ClientKind::Exporter,
+            places: fixed_places(),
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap());
+        let mut stream = stream.await.unwrap();
+        let (_stop, stopped) = watch::channel(());
+        let accepted = listener.accept().await.unwrap();
+        tokio::spawn(serve_connection(service, &SMALL, accepted, stopped));
+        for bytes in [10_000, 10_000, 10_000, 300_000] {
+            let body = "x".repeat(bytes);
+            let request =
+                format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {bytes}\r\n\r\n{body}");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut answer = String::new();
+            while !answer.ends_with(&format!("<{bytes}>")) {
+                answer.push(stream.read_u8().await.unwrap().into());
+            }
+            let says_close = answer.contains("connection: close");
+            assert_eq!(says_close, bytes > SMALL_REQUEST_BYTES, "{answer}");
+        }
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+    }
+
     /// A client on another machine gets an answer that says what to do.
     #[tokio::test]
     async fn plain_text_is_refused_to_other_machines_where_tls_is_required() {
@@ -329,6 +440,8 @@ mod tests {
             let service = Service {
                 router: Router::new(),
                 tls: Some(Arc::new(tls.unwrap())),
+                clients: ClientKind::Query,
+                places: fixed_places(),
             };
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let stream = TcpStream::connect(listener.local_addr().unwrap());

@@ -9,11 +9,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use spandrel_model::error::PortError;
+use spandrel_model::ports::ClientKind;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::limits::DEFAULT_RETRY_MS;
-use crate::server::connection::{Service, accept_until_stopped};
+use crate::server::connection::{Service, accept_until_stopped, fixed_places};
 use crate::server::error::ApiError;
 use crate::server::tls::ServerTls;
 
@@ -40,7 +41,12 @@ pub async fn serve_until_started<T>(
         drop(stop);
         started
     };
-    let service = Service { router, tls };
+    let service = Service {
+        router,
+        tls,
+        clients: ClientKind::Query,
+        places: fixed_places(),
+    };
     let answering = accept_until_stopped("http", http, service, stopped);
     let (started, mut connections) = tokio::join!(starting, answering);
     // Each connection ends after its current response. The node need not wait for that.

@@ -161,6 +161,9 @@ fn render(status: &StatusResponse) -> String {
     if let Some(reason) = &status.expiry_paused_because {
         let _ = writeln!(out, "expiry      PAUSED: {}", escape(reason));
     }
+    for bound in &status.bounds {
+        let _ = writeln!(out, "BOUND       {}", escape(&bound.to_string()));
+    }
     if let Some(release) = &status.oldest_release {
         let _ = writeln!(
             out,

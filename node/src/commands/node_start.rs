@@ -18,6 +18,8 @@ use spandrel_model::tenancy::{AccessMode, Author};
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::ClusterSeed;
 use spandrel_raft::state::NodeAddresses;
+use spandrel_runtime::budget::memory::MemoryBudget;
+use spandrel_runtime::limits::{FRAME_CACHE_BYTES, MIB, STORE_CACHE_BYTES};
 use spandrel_runtime::{BlockingMode, Buggify, Clock, Env, StartPhase};
 use spandrel_storage::disk::RealDisk;
 use tokio::net::TcpListener;
@@ -33,7 +35,6 @@ use crate::exporter::Exporter;
 use crate::founding::Founding;
 use crate::hub_links::HubLinks;
 use crate::local_token::LocalToken;
-use crate::memory::{FRAME_CACHE_BYTES, MIB, STORE_CACHE_BYTES, credit_bytes, filter_bytes};
 use crate::store::ObjectStores;
 use crate::text_file;
 
@@ -64,6 +65,10 @@ pub async fn run(
     start: NodeStart,
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<()> {
+    // Soft limits are low for the sake of programs that use `select`, which this one does not.
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        tracing::warn!(%error, "the limit of open files cannot be raised");
+    }
     let metrics = Exporter::install(&options)?;
     let certificate = CertificateFiles::open(&options)?;
     let tls = certificate.as_ref().map(|files| Arc::clone(&files.tls));
@@ -118,7 +123,8 @@ pub async fn run(
     if let Some(origin) = origin.filter(|origin| is_new || origin.is_read_only) {
         describe_origin(&origin, &node, is_new && mode != AccessMode::Open).await;
     }
-    banner(&options, &node).await;
+    let connections = node.connections();
+    banner(&options, &node, connections.most_exporters()).await;
     let (stop_demo, demo_stopped) = watch::channel(false);
     if options.demo {
         let endpoint = format!("http://{}", options.otlp_grpc_addr);
@@ -144,6 +150,7 @@ pub async fn run(
         http_names: options.http_names.clone(),
         http_path: options.http_path.clone(),
         tls,
+        connections: Arc::new(connections),
     };
     if let Some(certificate) = certificate {
         tokio::spawn(certificate.follow());
@@ -243,11 +250,12 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
     #[allow(clippy::disallowed_methods)]
     // the ids of a new cluster and data directory are drawn here
     let mut random = rand::rng();
+    let memory = MemoryBudget::within(options.memory_bytes);
     Ok(NodeOptions {
         data_dir: options.data_dir.clone(),
-        credit_bytes: credit_bytes(options.memory_bytes),
+        credit_bytes: memory.credit_bytes,
         frame_cache_bytes: usize::try_from(FRAME_CACHE_BYTES)?,
-        filter_bytes: usize::try_from(filter_bytes(options.memory_bytes))?,
+        filter_bytes: usize::try_from(memory.journal_filter_bytes())?,
         store_cache_bytes: usize::try_from(STORE_CACHE_BYTES)?,
         recovery_window_seconds: options.journal_recovery_window_ms / 1_000,
         journal_max_bytes: options.journal_max_bytes,
@@ -350,7 +358,7 @@ async fn describe_origin(origin: &ColdOrigin, node: &Node, needs_tokens: bool) {
     }
 }
 
-async fn banner(options: &NodeStartOptions, node: &Node) {
+async fn banner(options: &NodeStartOptions, node: &Node, most_exporters: u64) {
     let status = node.admin().status().await;
     let recovery = node.recovery;
     println!("spandrel {} - cluster {}", status.version, status.cluster);
@@ -361,8 +369,9 @@ async fn banner(options: &NodeStartOptions, node: &Node) {
     println!(
         "  memory      {} MiB, of which {} MiB are credit for spans, open traces and queries",
         options.memory_bytes / MIB,
-        credit_bytes(options.memory_bytes) / MIB
+        status.credit_capacity_bytes / MIB
     );
+    println!("  exporters   up to {most_exporters} connections");
     if !recovery.created {
         println!(
             "  recovered   {}, {}",

@@ -7,10 +7,11 @@ use spandrel_api::{CorsOrigin, InvalidPath, PublicPath};
 use spandrel_link::{NEWEST_VERSION, OLDEST_VERSION};
 use spandrel_model::amount::format_size;
 use spandrel_model::amount::{parse_period_ms, parse_size};
+use spandrel_runtime::budget::memory::MemoryBudget;
+use spandrel_runtime::limits::{DEFAULT_MEMORY_BYTES, MIN_MEMORY_BYTES};
 
 use super::{ConfigError, NodeSettings, NodeStartOptions};
 use crate::host_port::HostPort;
-use crate::memory::{DEFAULT_MEMORY_BYTES, MIN_MEMORY_BYTES, credit_bytes};
 use crate::small_disk::MIN_JOURNAL_BYTES;
 
 impl NodeSettings {
@@ -117,7 +118,9 @@ impl NodeStartOptions {
         if self.memory_bytes < MIN_MEMORY_BYTES {
             return refuse("memory", "at least 368MiB", format_size(self.memory_bytes));
         }
-        let most_bytes = credit_bytes(self.memory_bytes);
+        let memory = MemoryBudget::within(self.memory_bytes);
+        // Earlier releases had the growth of the caches as credit, and their settings must stay valid.
+        let most_bytes = memory.credit_bytes + memory.growth_bytes();
         if !(1 << 10..=most_bytes).contains(&self.max_request_bytes) {
             return refuse(
                 "max_request_size",

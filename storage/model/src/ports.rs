@@ -385,6 +385,52 @@ pub struct NodeStatus {
     pub expiry_paused_because: Option<String>,
     /// The oldest release that starts on the node's directory, such as `0.2`.
     pub oldest_release: String,
+    /// The settings that have limited the node in the last minutes.
+    pub bounds: Vec<ReachedBound>,
+}
+
+/// A setting that limits a node, and a value that would do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedBound {
+    /// What the node is short of, such as `credit`.
+    pub shortage: String,
+    /// What that leads to, for people.
+    pub effect: String,
+    /// `--memory`, `--journal-max-bytes` or `ulimit -n`.
+    pub setting: String,
+    /// The value, as the setting takes it.
+    pub enough: String,
+}
+
+impl std::fmt::Display for ReachedBound {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (effect, setting, enough) = (&self.effect, &self.setting, &self.enough);
+        write!(f, "{effect}: restart the node with `{setting} {enough}`")
+    }
+}
+
+/// The clients of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientKind {
+    /// Those of the OTLP ports.
+    Exporter,
+    /// Those of the HTTP port, including health checks.
+    Query,
+}
+
+/// The right of a client to keep a connection open, until this is dropped.
+#[derive(Debug)]
+pub struct ConnectionPlace {
+    /// Whether there is memory for the buffers that a large request leaves. If not, the connection must end after one.
+    pub keeps_buffers: bool,
+    /// What the connection has taken.
+    pub held: Vec<Credit>,
+}
+
+/// Admits the connections of clients.
+pub trait Connections: std::fmt::Debug + Send + Sync {
+    /// The place for a client that has connected. Without one the client must wait, and the node reports why.
+    fn place(&self, kind: ClientKind) -> Option<ConnectionPlace>;
 }
 
 /// The active policy file, or the result of checking one.

@@ -97,6 +97,10 @@ impl Disk for CountedDisk {
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.inner.space(path)
     }
+
+    fn max_open_files(&self) -> u64 {
+        self.inner.max_open_files()
+    }
 }
 
 #[derive(Debug)]

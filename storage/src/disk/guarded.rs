@@ -400,6 +400,10 @@ impl Disk for GuardedDisk {
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.shared.inner.space(path)
     }
+
+    fn max_open_files(&self) -> u64 {
+        self.shared.inner.max_open_files()
+    }
 }
 
 #[cfg(test)]

@@ -153,6 +153,11 @@ pub trait Disk: Debug + Send + Sync {
     /// # Errors
     /// Any error of the system.
     fn space(&self, path: &Path) -> io::Result<Space>;
+
+    /// The most files, sockets included, that the process may have open.
+    fn max_open_files(&self) -> u64 {
+        u64::MAX
+    }
 }
 
 /// The directory that contains a path.

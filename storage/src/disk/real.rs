@@ -100,6 +100,10 @@ impl Disk for RealDisk {
         default_if_missing(fs::metadata(path).map(|data| data.blocks() * STAT_BLOCK_BYTES))
     }
 
+    fn max_open_files(&self) -> u64 {
+        rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX)
+    }
+
     fn space(&self, path: &Path) -> io::Result<Space> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(Space {

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use redb::StorageBackend;
 use spandrel_model::ids::Bucket;
 
-use super::limits::MAX_OPEN_RUNS;
 use super::lookup::Lookup;
 use super::run::{Description, OpenRun, RunError};
 use crate::byte_cache::ByteCache;
@@ -72,11 +71,11 @@ pub(super) struct RunFiles {
 }
 
 impl RunFiles {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Self {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, max_open: usize) -> Self {
         Self {
             disk,
             dir,
-            open: Mutex::new(ByteCache::new(MAX_OPEN_RUNS)),
+            open: Mutex::new(ByteCache::new(max_open)),
         }
     }
 

@@ -16,7 +16,7 @@ use spandrel_model::ids::{Bucket, TenantId};
 
 use super::block_keys::{BlockKeys, KeyChooser};
 use super::detached::HeldRuns;
-use super::limits::{HASH_BITS, MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MERGED_RUNS};
+use super::limits::{HASH_BITS, MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MAX_OPEN_RUNS, MERGED_RUNS};
 use super::lookup::Lookup;
 use super::merge::{Source, merge};
 use super::omissions::Omissions;
@@ -115,8 +115,17 @@ impl ValueIndex {
     /// # Errors
     /// When the directory or a file cannot be accessed.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> io::Result<Self> {
+        Self::open_within(disk, dir, MAX_OPEN_RUNS)
+    }
+
+    /// Like [`Self::open`], for an index that keeps at most `max_open_files` open.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_within(disk: Arc<dyn Disk>, dir: &Path, max_open_files: usize) -> io::Result<Self> {
         disk.create_dir_all(dir)?;
-        let files = Arc::new(RunFiles::new(Arc::clone(&disk), dir.to_owned()));
+        let files = RunFiles::new(Arc::clone(&disk), dir.to_owned(), max_open_files);
+        let files = Arc::new(files);
         let (mut runs, mut next_number) = (Vec::new(), 1);
         for path in disk.list(dir)? {
             if path.extension().is_none_or(|end| end != RUN) {
@@ -311,12 +320,6 @@ impl ValueIndex {
         for (_, block) in removed {
             keep(&block.runs, false);
         }
-    }
-
-    /// Leaves one run of a block, in a file. Unlike [`Self::finish`] it keeps all bits of the hashes, so the block can
-    /// grow further.
-    pub(crate) fn merge_all(&self, bucket: Bucket, block_id: u64) -> io::Result<()> {
-        self.merge_block(bucket, block_id, Target::File)
     }
 
     /// The runs of a block, for its archives.

@@ -23,6 +23,10 @@ pub struct Gauges {
     pub undecided_since: Vec<AtomicU64>,
     /// Raw bytes of the records that wait for the next write of the journal.
     pub writer_bytes: AtomicU64,
+    /// Since the last round of the housekeeper: the memory of traces that were decided early, times the seconds that they
+    /// had left; and the bytes of exports that were refused for lack of credit.
+    pub saved_byte_seconds: AtomicU64,
+    pub refused_bytes: AtomicU64,
     pub top_attributes: TopAttributes,
 }
 
@@ -87,6 +91,8 @@ impl Gauges {
             recalls: zeros(),
             undecided_since: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             writer_bytes: AtomicU64::new(0),
+            saved_byte_seconds: AtomicU64::new(0),
+            refused_bytes: AtomicU64::new(0),
             top_attributes: TopAttributes::default(),
         }
     }

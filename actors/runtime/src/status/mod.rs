@@ -1,5 +1,6 @@
 //! The progress and the load of a node, for the status page and the metrics.
 
+pub(crate) mod bounds;
 pub(crate) mod copy_progress;
 pub(crate) mod gauges;
 pub(crate) mod label;

@@ -317,7 +317,9 @@ impl AssemblerState {
             }
             AssemblerMessage::Counted { settles, reply } => self.await_counts(settles, reply),
             AssemblerMessage::DecideEarly(bytes) => {
-                self.state.free_memory(bytes, &step, &mut self.effects);
+                let saved = self.state.free_memory(bytes, &step, &mut self.effects);
+                let all_saved = &self.shared.gauges.saved_byte_seconds;
+                all_saved.fetch_add(saved, Ordering::Relaxed);
             }
         }
         self.check();

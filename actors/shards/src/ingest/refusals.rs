@@ -1,5 +1,7 @@
 //! Refuses requests for a limit of their tenant or for a full node, and counts them.
 
+use std::sync::atomic::Ordering;
+
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, UnixNanos};
@@ -105,6 +107,8 @@ impl IngestPort {
     /// Counts a request that is refused before it is complete.
     pub(super) fn refused_for_memory(&self, tenant: &TenantId, bytes: u64) -> PortError {
         meters::refused(MEMORY, bytes);
+        let refused = &self.shared.gauges.refused_bytes;
+        refused.fetch_add(bytes, Ordering::Relaxed);
         self.refusal(MEMORY, tenant)
     }
 

@@ -377,6 +377,7 @@ impl Admin for Fake {
             retention_seconds: 604_800,
             expiry_paused_because: None,
             oldest_release: "0.1".to_owned(),
+            bounds: Vec::new(),
         }
     }
 
@@ -423,6 +424,7 @@ impl Admin for Fake {
             filling_shards: 0,
             needed_copies: 6,
             lost_blocks: 0,
+            copying: None,
         };
         ClusterView {
             cluster: "00000000000000ab".to_owned(),
