@@ -69,7 +69,10 @@ async fn check_repair(
     for node in [&first, &second, &third] {
         node.flush().await;
     }
-    pass(BUCKET_S + SEALED_S).await;
+    cluster
+        .clock
+        .jump((BUCKET_S + SEALED_S) * UnixNanos::PER_SECOND);
+    pass(40).await;
     assert_eq!(second.node.admin().status().await.uncompared_buckets, 0);
     let bucket = Bucket(u32::try_from(1_800_000_000 / BUCKET_S).unwrap());
     second.node.stop().await;
