@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::Ordering;
 
 use metrics::counter;
 use parking_lot::Mutex;
@@ -152,13 +151,8 @@ impl Pruned {
 
     fn prune_first(&self, expiry: &Expiry<'_>, free_bytes: u64) -> Result<(), BlockError> {
         let shared = expiry.shared;
-        // A bucket that is being copied or compared must not change.
-        let busy = [
-            &shared.copy_progress.bucket_being_copied,
-            &shared.copy_progress.bucket_being_compared,
-        ];
-        let busy = busy.map(|bucket| bucket.load(Ordering::Relaxed));
-        let is_idle = |block: &&BlockInfo| block.sealed && !busy.contains(&block.bucket.0.into());
+        let is_idle =
+            |block: &&BlockInfo| block.sealed && !shared.copy_progress.is_busy(block.bucket);
         let blocks = shared.storage.blocks.buckets()?;
         let mut progress = self.0.lock();
         progress.retain(&blocks);

@@ -17,6 +17,7 @@ use crate::controller::Controller;
 use crate::counts::{Beginning, CountsNode};
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::linker;
+use crate::locator_runs::LocatorRuns;
 use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
 use crate::recovery::Recovery;
@@ -103,7 +104,8 @@ pub(crate) async fn start_actors(
             .await;
         shared.storage.checkpoints.lose_records();
     }
-    let upgrade_note = UpgradeNote::new(&options.data_dir, beginning.boot);
+    let boot = beginning.boot;
+    let upgrade_note = UpgradeNote::new(&options.data_dir, boot);
     let counts = CountsNode::start(Arc::clone(&shared), member.clone(), beginning).await;
     let parts = ShardParts {
         shared: Arc::clone(&shared),
@@ -120,6 +122,7 @@ pub(crate) async fn start_actors(
         settings: member.settings.clone(),
         assemblers: Arc::clone(shards.assemblers()),
         max_age_ms: options.recovery_window_seconds * 1_000 / 2,
+        data_dir: options.data_dir.clone(),
     };
     let pages = Pages::start(parts, cell()).await?;
     for (service, handler) in pages.peer_handlers() {
@@ -165,10 +168,16 @@ pub(crate) async fn start_actors(
     )
     .await;
     member.serve(&shared, ColdServer(Arc::downgrade(&cold)));
+    let changes = Changes {
+        env: shared.env.clone(),
+        member: member.clone(),
+    };
+    let runs = LocatorRuns::new(Arc::clone(&shared), changes, &options.data_dir, boot).await;
     let sweeper = Sweeper::new(
         Arc::clone(&shared),
         member.settings.clone(),
         Arc::clone(&cold),
+        runs,
         &options.data_dir,
     );
     Actor::spawn_linked(None, sweeper, (), cell()).await?;

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metrics::counter;
@@ -16,6 +15,7 @@ use spandrel_runtime::{Shared, Stage};
 use crate::cold::ColdNode;
 use crate::housekeeping::Round;
 use crate::limits::SWEEP_MS;
+use crate::locator_runs::LocatorRuns;
 use crate::membership::Contact;
 use crate::pruning::Pruned;
 
@@ -25,6 +25,7 @@ pub(crate) struct Sweeper {
     contact: Contact,
     pruned: Arc<Pruned>,
     cold: Arc<ColdNode>,
+    runs: LocatorRuns,
     data_dir: Arc<Path>,
 }
 
@@ -33,6 +34,7 @@ impl Sweeper {
         shared: Arc<Shared>,
         settings: Settings,
         cold: Arc<ColdNode>,
+        runs: LocatorRuns,
         data_dir: &Path,
     ) -> Self {
         Self {
@@ -41,6 +43,7 @@ impl Sweeper {
             settings,
             pruned: Arc::default(),
             cold,
+            runs,
             data_dir: data_dir.into(),
         }
     }
@@ -90,6 +93,7 @@ impl Actor for Sweeper {
         _: Round,
         (): &mut (),
     ) -> Result<(), ActorProcessingErr> {
+        self.runs.tick().await;
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
         let state = state.filter(|state| self.shared.cold.allows_expiry(state));
@@ -126,12 +130,6 @@ impl Actor for Sweeper {
 /// call, because all its pages are read and written again.
 fn seal_one(shared: &Shared, now: UnixNanos) {
     let waited = PAGE_MAX_AGE_MS * UnixNanos::PER_MILLI;
-    // A bucket that is being copied or compared must not change.
-    let busy = [
-        &shared.copy_progress.bucket_being_copied,
-        &shared.copy_progress.bucket_being_compared,
-    ]
-    .map(|it| it.load(Ordering::Relaxed));
     let due = shared
         .storage
         .blocks
@@ -140,7 +138,7 @@ fn seal_one(shared: &Shared, now: UnixNanos) {
         .into_iter()
         .find(|block| {
             let end = block.bucket.end(shared.storage.bucket_nanos);
-            let is_busy = busy.contains(&u64::from(block.bucket.0));
+            let is_busy = shared.copy_progress.is_busy(block.bucket);
             let is_open = !block.sealed && block.unopenable.is_none();
             // The hour of a wrong year is over too, and only a sealed block loses its deleted tenants.
             let is_ahead = block

@@ -29,6 +29,7 @@ pub(crate) enum Stream {
     Outage = 25,
     VeryLate = 30,
     DeletedBlocks = 31,
+    UnevenDisks = 32,
 }
 
 /// The generator of a stream.

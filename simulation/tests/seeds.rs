@@ -26,6 +26,8 @@ const COLD_SEEDS: [u64; 5] = [3, 3, 6, 21, 30];
 const COLD_CLUSTER_SEEDS: [u64; 2] = [13, 20];
 /// Runs of clusters without faults, in which P11 demands the neighbours of failed traces.
 const CALM_SEEDS: [u64; 2] = [2, 5];
+/// The run of a cluster in which an hour moves to a new node between crashes.
+const MOVING_SEED: u64 = 17;
 /// Seeds that run twice.
 const REPEATED: [u64; 3] = [2, 5, 31];
 /// The run with the defect. In this run the clients notice the loss; in others the start already reports lost frames.
@@ -177,6 +179,14 @@ fn clusters_without_faults_keep_failed_flows_together() {
     for run in replay_all(CALM_SEEDS, &["--faults", "--places"]) {
         assert!(run.passed && run.linked()[1] > 0, "{}", run.report);
     }
+}
+
+#[test]
+fn hours_keep_their_copies_while_they_move() {
+    let run = replay(MOVING_SEED, &["--events"]);
+    let has_moved = |line: &str| line.ends_with(" blocks have moved") && !line.contains(" 0 ");
+    assert!(run.passed, "{}", run.report);
+    assert!(run.report.lines().any(has_moved), "{}", run.report);
 }
 
 #[test]

@@ -23,7 +23,6 @@ pub mod byte_cache;
 mod compression;
 pub mod counts;
 pub mod disk;
-mod filter_bytes;
 pub mod guard;
 pub mod index;
 pub mod journal;

@@ -142,10 +142,20 @@ impl CopyPlanner<'_> {
         me: NodeId,
         avoided: &dyn Fn(Bucket, NodeId) -> bool,
     ) -> Option<CopyJob> {
-        let mine = self.under_replicated().filter(|&(bucket, key, holders)| {
-            self.has_ended(key) && self.should_copy(me, bucket, key, holders)
-        });
-        self.first_job(mine, avoided)
+        self.first_job(self.lacking_on(me), avoided)
+    }
+
+    fn lacking_on(&self, me: NodeId) -> impl Iterator<Item = Piece<'_>> {
+        self.under_replicated()
+            .filter(move |&(bucket, key, holders)| {
+                self.has_ended(key) && self.should_copy(me, bucket, key, holders)
+            })
+    }
+
+    /// How many (bucket, shard, term) node `me` has yet to copy, for either reason.
+    pub fn count_left(&self, me: NodeId, is_older: &dyn Fn(NodeId) -> bool) -> usize {
+        let pieces = self.lacking_on(me).chain(self.rest_of_cells(me, is_older));
+        BTreeSet::from_iter(pieces.map(|(bucket, key, _)| (bucket, key))).len()
     }
 
     /// The next data that node `me` needs to hold a whole cell, because one node must count all terms of a cell. Nodes
@@ -156,14 +166,18 @@ impl CopyPlanner<'_> {
         avoided: &dyn Fn(Bucket, NodeId) -> bool,
         is_older: &dyn Fn(NodeId) -> bool,
     ) -> Option<CopyJob> {
-        let mine = self
-            .split_cells()
-            .filter(|cell| self.cell_takers(cell, is_older).contains(&me));
-        self.first_job(
-            mine.flatten()
-                .filter(|(.., holders)| !holders.contains(&me)),
-            avoided,
-        )
+        self.first_job(self.rest_of_cells(me, is_older), avoided)
+    }
+
+    fn rest_of_cells<'s>(
+        &'s self,
+        me: NodeId,
+        is_older: &'s dyn Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = Piece<'s>> {
+        let cells = self.split_cells();
+        let mine = cells.filter(move |cell| self.cell_takers(cell, is_older).contains(&me));
+        mine.flatten()
+            .filter(move |(.., holders)| !holders.contains(&me))
     }
 
     /// The cells whose terms have different holders, without lost terms; newest bucket first.

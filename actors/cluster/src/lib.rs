@@ -11,6 +11,7 @@
 //! | `proposed_changes` | which changes of the shard map a primary proposes |
 //! | `duties`, `failover` | what the Raft leader does: mark silent nodes down, replace primaries, choose voters |
 //! | [`copies`], `comparable_nodes`, `holders` | which nodes copy, compare and are named as holders of older data |
+//! | [`moves`] | which hours move from full disks to emptier ones |
 //! | `removal` | who takes the shards that wait for a node which is given up |
 //! | [`outdated`] | what a starting node gives up because its journal lacks records |
 //! | `zones` | which zones must not fail |
@@ -27,6 +28,7 @@ mod failover;
 mod follower;
 mod holders;
 pub mod limits;
+pub mod moves;
 pub mod outdated;
 pub mod placement;
 mod primary;

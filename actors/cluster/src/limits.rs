@@ -22,3 +22,7 @@ pub const MAX_ROUND_COMMANDS: usize = 16;
 /// Shards that one command changes. With seven in-sync and seven joining replicas per shard and the longest node ids,
 /// the command has 340 KiB; the limit for a command is 512 KiB.
 pub const MAX_SHARD_CHANGES: usize = 1_024;
+/// Thousandths by which a disk must be fuller than another for hours to move: more than the journal grows and shrinks.
+pub const UNEVEN_PER_MILLE: u128 = 50;
+/// The same for giving up an hour that the other node has copied, which has made the difference smaller.
+pub const RELEASE_MARGIN_PER_MILLE: u128 = 20;

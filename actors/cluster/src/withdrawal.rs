@@ -34,23 +34,8 @@ impl Withdrawal {
         self.keys = own.iter().map(|(key, _)| *key).collect();
         let is_other = |node: &NodeId| *node != me && state.nodes.contains_key(node);
         own.retain(|(_, holders)| holders.iter().any(is_other));
-        // Only terms that have ended are copied.
-        let current = own.iter().filter_map(|(key, _)| {
-            let record = state
-                .shard(key.shard)
-                .filter(|record| record.term == key.term)?;
-            Some(ShardChange {
-                shard: key.shard,
-                expected: record.clone(),
-                record: ShardRecord {
-                    term: record.term.next(),
-                    ..record.clone()
-                },
-            })
-        });
-        let changes = Vec::from_iter(current.take(MAX_SHARD_CHANGES));
-        if !changes.is_empty() {
-            return Some(Command::SetShards { changes });
+        if let Some(command) = end_terms(state, own.iter().map(|(key, _)| *key)) {
+            return Some(command);
         }
         let changes = own.into_iter().map(|(key, holders)| HolderChange {
             bucket,
@@ -66,6 +51,25 @@ impl Withdrawal {
     pub fn is_complete(&self, state: &ClusterState) -> bool {
         self.keys.is_empty() && state.holders.contains_key(&self.bucket)
     }
+}
+
+/// The command that ends those of some terms that are running, because only terms that have ended are copied.
+pub fn end_terms(state: &ClusterState, keys: impl Iterator<Item = HolderKey>) -> Option<Command> {
+    let running = keys.filter_map(|key| {
+        let record = state
+            .shard(key.shard)
+            .filter(|record| record.term == key.term)?;
+        Some(ShardChange {
+            shard: key.shard,
+            expected: record.clone(),
+            record: ShardRecord {
+                term: record.term.next(),
+                ..record.clone()
+            },
+        })
+    });
+    let changes = Vec::from_iter(running.take(MAX_SHARD_CHANGES));
+    (!changes.is_empty()).then_some(Command::SetShards { changes })
 }
 
 /// Whether a node may have had data of a bucket that no other member has.

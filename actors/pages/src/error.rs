@@ -48,6 +48,10 @@ pub(crate) enum TransferError {
     Malformed(&'static str),
     #[error("trace {0} differs from its description in the shipment")]
     Misdescribed(TraceId),
+    #[error("not enough memory for the spans")]
+    NoMemory,
+    #[error("the index lags behind")]
+    IndexLags,
     #[error("the bucket has expired")]
     Expired,
     #[error("the holders changed too often")]

@@ -6,6 +6,7 @@
 //! | `indexer` | adds the summaries of pages to the index |
 //! | `value_indexer` | adds the attribute values of pages to the value index |
 //! | `re_replication` | copies stored data that has too few holders |
+//! | `moves` | moves older hours from full disks to emptier ones |
 //! | `anti_entropy` | compares stored data with its other holders, and fetches the spans that this node lacks |
 //!
 //! [`Pages`] starts all actors.
@@ -17,6 +18,7 @@ mod error;
 mod indexer;
 pub mod limits;
 mod meters;
+mod moves;
 mod pager;
 mod pages;
 mod re_replication;

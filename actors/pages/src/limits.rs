@@ -32,10 +32,6 @@ pub const COMPARE_TICK_MS: u64 = 5_000;
 /// Number of times that a request to a node that is not ready is repeated: the node may have to count a block with an
 /// hour of spans first.
 pub const COMPARE_RETRIES: u32 = 240;
-/// Spans per second that are counted in the background. Each takes about 1.5 us, so this needs a twentieth of a core.
-pub const COUNT_SPANS_PER_SECOND: u64 = 30_000;
-/// Spans per second that are counted when a user has requested the comparison.
-pub const COUNT_SPANS_PER_SECOND_URGENT: u64 = 10 * COUNT_SPANS_PER_SECOND;
 /// Maximum number of times that a bucket is counted and compared in a row, while each round finds missing spans.
 pub const COMPARE_ROUNDS: u32 = 3;
 /// Number of inventories that are cached: for the bucket that this node compares, and for those that other nodes
@@ -60,21 +56,32 @@ pub const COPY_RETRY_MS: u64 = 5_000;
 /// Milliseconds for which a node goes on reporting a lost block after it has withdrawn as its holder: longer than a query that
 /// was planned before usually lasts.
 pub const WITHDRAWN_GRACE_MS: u64 = 15_000;
-/// Maximum number of bytes per second that a node copies: an hour of 20,000 kept spans a second (4 GB) takes three and
-/// a half minutes.
-pub const COPY_BYTES_PER_SECOND: u64 = 20 << 20;
 /// Maximum size of one part of a copy in bytes: several times a packed page with the largest trace.
 pub const MAX_COPY_PART_BYTES: u64 = 256 << 20;
 /// Memory credit in bytes for building a part: its spans (4 MiB and a page), and the page built from them.
 pub const COPY_CREDIT_BYTES: u64 = 16 << 20;
-/// Number of times that a copy waits for memory or the index before the node turns to another one.
-pub const COPY_RETRIES: u32 = 24;
+/// Milliseconds for which a copy waits for memory, the index or its holder before the node turns to another one.
+pub const COPY_PATIENCE_MS: u64 = 120_000;
+/// Milliseconds between two checks whether the index has caught up with a copy.
+pub const COPY_INDEX_WAIT_MS: u64 = 100;
+/// Milliseconds until a copy asks its holder again for a part that did not come.
+pub const COPY_RESUME_MS: u64 = 1_000;
+/// Milliseconds of a repair or a move before its end is estimated.
+pub const ESTIMATE_AFTER_MS: u64 = 10_000;
+/// Milliseconds between two questions for hours on fuller disks, while there are none.
+pub const MOVE_POLL_MS: u64 = 30_000;
+/// Milliseconds in which both nodes of a move must have counted the hour: that of a busy node takes some minutes.
+pub const RELEASE_PATIENCE_MS: u64 = 3_600_000;
+/// Milliseconds for which a node keeps a block after it has given it to another: longer than a query that was planned before
+/// may last.
+pub const RELEASED_GRACE_MS: u64 = 60_000;
 /// Maximum time in milliseconds in which a holder produces a piece: it reads up to 16 pages.
 pub const COPY_DEADLINE_MS: u64 = 4_000;
 /// Milliseconds that the copier waits for a piece.
 pub const COPY_CALL_MS: u64 = 5_000;
-/// Pieces that a node produces for others at the same time: each reads and encodes pages.
-pub const MAX_COPY_REQUESTS: usize = 2;
+/// Copies that a node makes at once, and that it serves at once, unless its cores allow more: one uses the processor while
+/// the other waits for a disk or the network.
+pub const MIN_COPIES_AT_ONCE: usize = 2;
 /// Number of summaries not yet indexed at which copying pauses: about 20 MB of memory.
 pub const COPY_MAX_UNINDEXED: usize = 20_000;
 /// Milliseconds after which a node that is down is considered lost, and other nodes copy the data that it held.

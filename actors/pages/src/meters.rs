@@ -1,6 +1,6 @@
 //! Metrics of pages and of the repair of stored data.
 
-use metrics::counter;
+use metrics::{counter, gauge};
 
 /// Counts a shipment of pages to one follower.
 pub(crate) fn pages_shipped(outcome: &'static str) {
@@ -35,4 +35,14 @@ pub(crate) fn spans_repaired(spans: u64) {
 /// Counts an unreadable page that was removed after its spans were fetched from other nodes.
 pub(crate) fn page_replaced() {
     counter!("spandrel_inventory_pages_replaced_total").increment(1);
+}
+
+/// Counts a block that this node has removed, because a node with an emptier disk holds it now.
+pub(crate) fn block_given() {
+    counter!("spandrel_blocks_given_total").increment(1);
+}
+
+/// Reports for how long the hour that has waited longest has not been compared.
+pub(crate) fn longest_unchecked(nanos: u64) {
+    gauge!("spandrel_inventory_age_seconds").set(spandrel_runtime::seconds(nanos));
 }

@@ -1,5 +1,6 @@
 //! Starts the actors of this crate, and offers their functions to the node.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -17,6 +18,7 @@ use crate::anti_entropy::{
 };
 use crate::error::WriteError;
 use crate::indexer::{Indexer, IndexerMessage};
+use crate::moves::Giver;
 use crate::pager::{PageReceiver, Pager, PagerArguments, PagerMessage, Shipper, ShipperArguments};
 use crate::re_replication::{Copier, CopierArguments, CopierMessage, CopyServer};
 
@@ -30,6 +32,7 @@ pub struct PageParts {
     pub assemblers: Arc<[ActorRef<AssemblerMessage>]>,
     /// Maximum time in milliseconds that a kept trace waits for its page.
     pub max_age_ms: u64,
+    pub data_dir: PathBuf,
 }
 
 /// The running actors. Cheap to clone.
@@ -41,6 +44,7 @@ pub struct Pages {
     copier: ActorRef<CopierMessage>,
     comparer: ActorRef<ComparerMessage>,
     inventories: Arc<InventoryCache>,
+    giver: Arc<Giver>,
 }
 
 /// Why [`Pages::flush`] failed.
@@ -79,19 +83,23 @@ impl Pages {
             let start = |indexer| Actor::spawn_linked(None, indexer, Arc::clone(shared), cell());
             let (summaries, _) = start(Indexer::Summaries).await?;
             let (values, _) = start(Indexer::Values(parts.settings.clone())).await?;
+            let inventories = Arc::new(InventoryCache::default());
             let arguments = CopierArguments {
                 shared: Arc::clone(shared),
                 settings: parts.settings.clone(),
                 link: Arc::clone(&parts.link),
+                inventories: Arc::clone(&inventories),
             };
+            let giver = Arc::new(Giver::new(arguments.clone()));
+            let arguments = (arguments, Arc::clone(&giver));
             let (copier, _) = Actor::spawn_linked(None, Copier, arguments, cell()).await?;
-            let inventories = Arc::new(InventoryCache::default());
             let arguments = ComparerArguments {
                 shared: Arc::clone(shared),
                 settings: parts.settings.clone(),
                 link: Arc::clone(&parts.link),
                 shards: Arc::clone(&parts.assemblers),
                 inventories: Arc::clone(&inventories),
+                checked_path: parts.data_dir.join("compared"),
             };
             let (comparer, _) = Actor::spawn_linked(None, Comparer, arguments, cell()).await?;
             Ok(Self {
@@ -101,6 +109,7 @@ impl Pages {
                 copier,
                 comparer,
                 inventories,
+                giver,
             })
         }
         .boxed()
@@ -113,7 +122,8 @@ impl Pages {
         let cluster = self.parts.settings.watch();
         let copies = CopyServer::new(shared(), assemblers(), self.pager.clone(), cluster);
         let (inventories, comparer) = (Arc::clone(&self.inventories), self.comparer.clone());
-        let inventory = InventoryServer::new(shared(), assemblers(), inventories, comparer);
+        let giver = Arc::clone(&self.giver);
+        let inventory = InventoryServer::new(shared(), assemblers(), inventories, comparer, giver);
         let pages = PageReceiver::new(shared(), assemblers());
         [
             (PeerService::Copies, Arc::new(copies)),

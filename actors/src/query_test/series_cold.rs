@@ -508,9 +508,7 @@ async fn a_move_waits_for_a_copy_that_only_looks_at_the_current_hour() {
     );
     let hour = blocks.buckets().unwrap()[0].bucket;
     // The copier clears the mark at its next tick.
-    copies
-        .bucket_being_copied
-        .store(hour.0.into(), std::sync::atomic::Ordering::Relaxed);
+    copies.buckets_being_copied.lock().insert(hour);
     move_now(&node.node).await;
     assert!(!blocks.has_file(hour));
     assert_spans(&*uncached(&node), 1, "in the archive").await;

@@ -1,5 +1,6 @@
 //! Asks other nodes about tenants.
 
+use spandrel_model::cluster::Copying;
 use spandrel_model::ids::NodeId;
 use spandrel_runtime::wire;
 use wire::tenants_answer::Body as Answer;
@@ -27,15 +28,19 @@ impl Peers {
             .body
     }
 
-    /// The number of a node's lost blocks with data that no other node has.
-    pub(crate) async fn lost_blocks(&self, node: NodeId) -> Option<u64> {
-        match self
-            .ask(node, Request::LostBlocks(wire::LostBlocksRequest {}))
-            .await?
-        {
-            Answer::LostBlocks(blocks) => Some(blocks),
-            _ => None,
-        }
+    /// The number of a node's lost blocks with data that no other node has, and the progress of its copies.
+    pub(crate) async fn older_data(&self, node: NodeId) -> Option<(u64, Option<Copying>)> {
+        let request = Request::OlderData(wire::OlderDataRequest {});
+        let Answer::OlderData(data) = self.ask(node, request).await? else {
+            return None;
+        };
+        let copying = data.copying.map(|copying| Copying {
+            is_move: copying.is_move,
+            copied_bytes: copying.copied_bytes,
+            percent: u8::try_from(copying.percent).unwrap_or(0),
+            seconds_left: copying.seconds_left,
+        });
+        Some((data.lost_blocks, copying))
     }
 
     /// Asks all other nodes at once. Also returns those that did not answer.

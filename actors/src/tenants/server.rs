@@ -56,12 +56,18 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                 Answer::Keys(keys::describe(&self.shared, &tenant))
             }
             Some(Request::Clock(request)) => Answer::Clock(self.clock.answer(request)),
-            Some(Request::LostBlocks(_)) => Answer::LostBlocks(
-                self.shared
-                    .copy_progress
-                    .lost_for_good
-                    .load(Ordering::Relaxed),
-            ),
+            Some(Request::OlderData(_)) => {
+                let progress = &self.shared.copy_progress;
+                Answer::OlderData(wire::OlderData {
+                    lost_blocks: progress.lost_for_good.load(Ordering::Relaxed),
+                    copying: progress.copying.lock().map(|copying| wire::Copying {
+                        is_move: copying.is_move,
+                        copied_bytes: copying.copied_bytes,
+                        percent: copying.percent.into(),
+                        seconds_left: copying.seconds_left,
+                    }),
+                })
+            }
             None => return Err(UNKNOWN_REQUEST.to_owned()),
         };
         Ok(wire::TenantsAnswer { body: Some(body) })

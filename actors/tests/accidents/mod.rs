@@ -4,4 +4,5 @@ mod clock_leap;
 mod directory;
 mod lost_blocks;
 mod outages;
+mod uneven_disks;
 mod very_late;

@@ -1,6 +1,7 @@
 //! JSON bodies about the members of a cluster.
 
 use serde::{Deserialize, Serialize};
+use spandrel_model::cluster::Copying;
 use spandrel_model::cluster::{ClusterView, NewJoinToken, NodeView};
 use spandrel_model::ids::UnixNanos;
 
@@ -43,6 +44,9 @@ pub struct ClusterNode {
     /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
     #[serde(default)]
     pub lost_blocks: u64,
+    /// The older data that it is fetching from other nodes; absent if there is none, or it has not answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copying: Option<Copying>,
 }
 
 /// A shard with too few in-sync replicas.
@@ -194,6 +198,7 @@ impl From<NodeView> for ClusterNode {
             filling_shards: view.filling_shards,
             needed_copies: view.needed_copies,
             lost_blocks: view.lost_blocks,
+            copying: view.copying,
         }
     }
 }

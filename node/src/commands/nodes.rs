@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spandrel_api::dto::{ClusterNode, ClusterResponse, CriticalZone, LostMajority};
 use spandrel_api::time::format_second;
-use spandrel_model::amount::counted;
+use spandrel_model::amount::{counted, format_rounded_size};
 
 use super::{connect, print_json};
 use crate::cli::ClientArgs;
@@ -227,10 +227,38 @@ pub fn render(view: &ClusterResponse) -> String {
             let lost: String = lost
                 .map(|text| "LAST COPY   ".to_owned() + &text + "\n")
                 .collect();
-            lacking(view) + &lost + &lost_data(view) + &zones
+            let copying: String = view.nodes.iter().filter_map(copying).collect();
+            lacking(view) + &copying + &lost + &lost_data(view) + &zones
         }
     };
     table(&head, &rows) + &replicas
+}
+
+/// The progress of a node that fetches older data.
+fn copying(node: &ClusterNode) -> Option<String> {
+    let copying = node.copying?;
+    let (label, work) = if copying.is_move {
+        ("MOVING ", "takes hours from fuller disks")
+    } else {
+        ("COPYING", "makes the copies that older data lacks")
+    };
+    let left = match copying.seconds_left {
+        None => String::new(),
+        Some(..60) => ", less than a minute left".to_owned(),
+        Some(seconds @ ..7_200) => {
+            format!(
+                ", about {} left",
+                counted(seconds / 60, "minute", "minutes")
+            )
+        }
+        Some(seconds) => format!(", about {} hours left", (seconds + 1_800) / 3_600),
+    };
+    Some(format!(
+        "{label}     node {} {work}: {} %, {} so far{left}\n",
+        escape(&node.node),
+        copying.percent,
+        format_rounded_size(copying.copied_bytes),
+    ))
 }
 
 fn critical_zone(zone: &CriticalZone) -> String {
@@ -399,6 +427,7 @@ mod tests {
             filling_shards: 0,
             needed_copies: 0,
             lost_blocks: 0,
+            copying: None,
         }
     }
 
@@ -435,6 +464,25 @@ mod tests {
         );
         assert!(lines[2].contains('?'), "{shown}");
         assert_eq!(lines[3], "replicas    all 64 shards have 2");
+    }
+
+    #[test]
+    fn copies_show_their_progress_and_the_time_left() {
+        let mut view = view();
+        let copying = |is_move, seconds| {
+            let text = format!(
+                r#"{{"isMove": {is_move}, "copiedBytes": 3145728, "percent": 40, "secondsLeft": {seconds}}}"#
+            );
+            serde_json::from_str(&text).unwrap()
+        };
+        view.nodes[0].copying = copying(false, 10_000);
+        view.nodes[1].copying = copying(true, 150);
+        let shown = render(&view);
+        let lines = [
+            "COPYING     node 1 makes the copies that older data lacks: 40 %, 3.0 MiB so far, about 3 hours left",
+            "MOVING      node 2 takes hours from fuller disks: 40 %, 3.0 MiB so far, about 2 minutes left",
+        ];
+        assert_eq!(Vec::from_iter(shown.lines().skip(4)), lines);
     }
 
     /// The line that the manual calls safe was printed from a state that nobody kept up to date.

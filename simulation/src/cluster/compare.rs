@@ -1,12 +1,15 @@
 //! Queries single nodes for their own data, to compare replicas and to explain a violation.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::Query;
+use spandrel_model::verdict::Verdict;
 
 use super::fleet::Fleet;
-use crate::check::{ReplicaDecision, Violation, describe, observe, replicas_agree};
+use crate::check::{ReplicaDecision, Violation, describe, observe, replicas_agree, violation};
+use crate::model::Fingerprint;
 
 /// Compares the decisions that the in-sync nodes of each shard hold.
 pub(super) async fn compare_replicas(fleet: &Fleet) -> Result<(), Violation> {
@@ -29,6 +32,37 @@ pub(super) async fn compare_replicas(fleet: &Fleet) -> Result<(), Violation> {
         replicas_agree(trace.trace_id, &said)?;
     }
     world.note("replicas say the same");
+    Ok(())
+}
+
+/// The number of nodes that have each span, up to the replication factor.
+pub(super) type Copies = BTreeMap<(TenantId, TraceId, Fingerprint), u8>;
+
+/// Checks that no kept span is on fewer nodes than at the last call.
+pub(super) async fn copies_stay(fleet: &Fleet) -> Result<(), Violation> {
+    let (traces, mut copies) = (fleet.world.traces().clone(), Copies::new());
+    for trace in &traces {
+        for (_, query) in fleet.alone() {
+            let seen = observe(&fleet.world, &query, &trace.tenant, trace.trace_id).await;
+            let seen = seen.map_err(|error| violation("answer", error.to_string()))?;
+            if seen.decision.is_none_or(|it| it.verdict != Verdict::Keep) {
+                continue;
+            }
+            for id in BTreeSet::from_iter(seen.spans.iter().map(|span| span.fingerprint)) {
+                let key = (trace.tenant.clone(), trace.trace_id, id);
+                let nodes = copies.entry(key).or_default();
+                *nodes = (*nodes + 1).min(fleet.plan.replication);
+            }
+        }
+    }
+    let before = std::mem::replace(&mut *fleet.copies.lock(), copies.clone());
+    for (span, had) in before {
+        let has = copies.get(&span).copied().unwrap_or(0);
+        if has < had {
+            let problem = format!("a span of {} was on {had} nodes, and is on {has}", span.1);
+            return Err(violation("copies", problem));
+        }
+    }
     Ok(())
 }
 

@@ -47,7 +47,7 @@ impl Driver {
         self.stage(here[0], Stage::Checking(here[0]))
     }
 
-    fn uncopied(&self) -> Option<String> {
+    pub(super) fn uncopied(&self) -> Option<String> {
         let state = self.fleet.newest()?;
         let pieces = lacking(&state, &BTreeSet::new()) + lacking_cells(&state, &|_| false);
         (pieces > 0).then(|| format!("{pieces} pieces of older data lack a copy"))

@@ -446,6 +446,7 @@ impl Driver {
             self.stage(*place, Stage::Counting(*place))?;
         }
         self.delete_blocks()?;
+        self.move_hours()?;
         self.move_by_age()?;
         self.leap()?;
         let world = Arc::clone(&self.fleet.world);
@@ -493,7 +494,7 @@ impl Driver {
     }
 
     /// Advances all clocks to this time, and lets the nodes react.
-    fn skip_to(&mut self, at: Option<UnixNanos>) -> Result<(), Broken> {
+    pub(super) fn skip_to(&mut self, at: Option<UnixNanos>) -> Result<(), Broken> {
         let world = &self.fleet.world;
         let left = at.map_or(0, |at| at.since(world.now()));
         world.clock.skip(left);

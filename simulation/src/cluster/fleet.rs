@@ -16,6 +16,7 @@ use spandrel_runtime::Site;
 use spandrel_storage::disk::{DiskImage, SimulatedDisk};
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::compare::Copies;
 use super::plan::ClusterPlan;
 use crate::check::HostedQuery;
 use crate::check::{Owners, Violation, everything_sent_is_counted, violation};
@@ -45,6 +46,8 @@ pub(super) enum Stage {
     Comparing(usize),
     /// The node at this place compares the counts of all nodes.
     Counting(usize),
+    /// The node at this place counts the copies of each kept span, and compares them with the last count.
+    CountingCopies(usize),
     /// The node at this place fetches every trace.
     Fetching(usize),
     /// The node at this place gets spans of traces that the journals have forgotten.
@@ -140,6 +143,8 @@ pub(super) struct Fleet {
     random: Mutex<ChaCha8Rng>,
     /// Draws the rare events within nodes.
     sites: Mutex<ChaCha8Rng>,
+    /// The number of nodes that had each kept span at the last count.
+    pub(super) copies: Mutex<Copies>,
     /// The time of the last lost disk.
     pub(super) disk_lost_ms: Mutex<Option<u64>>,
 }
@@ -156,6 +161,7 @@ impl Fleet {
             sites: Mutex::new(stream(plan.node.seed, Stream::Sites)),
             stage: watch::Sender::new(Stage::Faults),
             owners: Mutex::default(),
+            copies: Mutex::default(),
             disk_lost_ms: Mutex::default(),
             gone: Mutex::default(),
             world,

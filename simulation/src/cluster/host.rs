@@ -16,7 +16,7 @@ use spandrel_runtime::{BlockingMode, Buggify, Env};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::compare::compare_replicas;
+use super::compare::{compare_replicas, copies_stay};
 use super::fleet::{Fleet, Order, Stage};
 use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
@@ -143,6 +143,11 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
+                Stage::CountingCopies(turn) if turn == place => {
+                    copies_stay(fleet).await?;
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
                 Stage::Fetching(turn) if turn == place => {
                     check_all(&fleet.world, &query, Phase::Settled).await?;
                     fleet.checked(place);
@@ -176,6 +181,7 @@ async fn serve(
                 | Stage::Checking(_)
                 | Stage::Comparing(_)
                 | Stage::Counting(_)
+                | Stage::CountingCopies(_)
                 | Stage::Fetching(_)
                 | Stage::VeryLate(_)
                 | Stage::Expiring(_) => {

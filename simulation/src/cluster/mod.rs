@@ -17,6 +17,7 @@ mod network;
 mod outages;
 mod plan;
 mod streams;
+mod uneven_disks;
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use spandrel_runtime::Site;
 
 use super::outages::outage_of;
+use super::uneven_disks::has_uneven_disks;
 use crate::check::WaitBounds;
 use crate::faults::FaultKind;
 use crate::limits::{AMPLE_CREDIT_BYTES, MAX_CLOCK_ERROR_MS};
@@ -136,13 +137,19 @@ impl ClusterPlan {
             node,
         };
         let mut sequential = stream(seed, Stream::Sequential);
-        if let Some(kind) = outage_of(seed) {
+        let mut plan = if let Some(kind) = outage_of(seed) {
             plan.with_outage(kind)
         } else if sequential.random_bool(SEQUENTIAL_SHARE) {
             plan.with_sequential_faults(&mut sequential)
         } else {
             plan
+        };
+        if has_uneven_disks(seed) {
+            // For the node that joins at the end.
+            plan.places += 1;
+            plan.zones.extend(plan.zones.first().copied());
         }
+        plan
     }
 
     /// Replaces the faults by sequential ones, and removes everything else that makes clients wait.

@@ -398,13 +398,16 @@ fn replay(
         }
         state.check();
     }
-    let paged = state.kept_keys().into_iter().filter_map(|(tenant, trace)| {
-        Some(spandrel_assembler::PagedTrace {
-            tenant,
-            trace_id: trace,
-            fragment: *log.blocks.get(&trace)?,
-        })
-    });
+    let paged = state
+        .kept_keys()
+        .into_iter()
+        .filter_map(|(tenant, trace, _)| {
+            Some(spandrel_assembler::PagedTrace {
+                tenant,
+                trace_id: trace,
+                fragment: *log.blocks.get(&trace)?,
+            })
+        });
     let paged: Vec<_> = paged.collect();
     state.paged(&paged);
 }

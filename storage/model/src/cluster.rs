@@ -88,6 +88,22 @@ pub struct NodeView {
     pub needed_copies: u32,
     /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
     pub lost_blocks: u64,
+    /// The older data that it is fetching from other nodes, if it has answered.
+    pub copying: Option<Copying>,
+}
+
+/// The progress of a node that fetches older data from other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Copying {
+    /// It takes hours from fuller disks. Otherwise it makes copies that are lacking.
+    pub is_move: bool,
+    /// Bytes that it has stored since the work began.
+    pub copied_bytes: u64,
+    /// The estimated share that is done, 0 to 99.
+    pub percent: u8,
+    /// The estimated time until the end, at the pace so far; null in the first seconds.
+    pub seconds_left: Option<u64>,
 }
 
 /// A shard that has fewer in-sync replicas than it should.

@@ -7,7 +7,7 @@ use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
-use super::file::View;
+use super::file::{BlockFile, View};
 use super::open_files::Purpose;
 use super::schema::META;
 use super::store::BlockStore;
@@ -179,8 +179,33 @@ impl BlockStore {
             let database = self.open.get(bucket, &file.path, Purpose::Write)?;
             let transaction = commit::begin(&database)?;
             work(&transaction)?;
-            Ok(transaction.commit()?)
+            transaction.commit()?;
+            file.may_have_divided.lock().take_if(|may| !*may);
+            Ok(())
         })
+    }
+
+    /// False if a block certainly continues no trace whose earlier spans this node lacked.
+    pub(super) fn may_have_divided(&self, file: &BlockFile) -> bool {
+        let read = || {
+            let view = file.view(&self.open)?;
+            // The list of a block of 0.2 is not whole yet, so the answer must not be remembered.
+            let listed = view.table(META)?.get(LISTED_KEY)?;
+            listed.ok_or_else(|| corrupt("continued traces"))?;
+            let table = match view.transaction.open_table(CONTINUED) {
+                Err(TableError::TableDoesNotExist(_)) => return Ok(false),
+                table => table?,
+            };
+            for row in table.iter()? {
+                if ContinuedTrace::of_row(row?.1.value()).is_none_or(|trace| trace.is_divided) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        let mut known = file.may_have_divided.lock();
+        *known = known.or_else(|| panic_as_damage(read).ok());
+        known.unwrap_or(true)
     }
 }
 

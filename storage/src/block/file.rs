@@ -1,9 +1,10 @@
 //! One block file: its database, and its counters and filter in memory.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use redb::{
@@ -14,8 +15,9 @@ use spandrel_model::ids::{Bucket, TenantId, TraceId};
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
 use super::filter::{Filter, decode_row, stored_holds, stored_place, tenant_seed, trace_hash};
 use super::limits::{FILTER_ROW_BYTES, LEAF_TENANTS};
+use super::locators::Locators;
 use super::open_files::{OpenFiles, Opened, Purpose};
-use super::schema::{FILTER, LOCATOR, META, META_KEY, Meta, TENANTS, split_locator_key};
+use super::schema::{FILTER, META, META_KEY, Meta, TENANTS};
 
 /// A block file.
 #[derive(Debug)]
@@ -24,6 +26,8 @@ pub(crate) struct BlockFile {
     pub(crate) path: PathBuf,
     meta: RwLock<Meta>,
     filter: Mutex<Option<Filter>>,
+    /// Whether its list of continued traces may have a divided one; `None` until that is needed.
+    pub(super) may_have_divided: Mutex<Option<bool>>,
     /// Held while writing: there is one writer at a time.
     pub(crate) writer: Mutex<()>,
     /// Its path may belong to a new block of the bucket by now.
@@ -32,6 +36,7 @@ pub(crate) struct BlockFile {
 
 /// A consistent view of a block file.
 pub(crate) struct View {
+    locators: OnceLock<Locators>,
     pub(super) transaction: ReadTransaction,
     // Dropped last: otherwise the file could be opened a second time while it is still being read.
     pub(super) database: Arc<Opened>,
@@ -43,6 +48,14 @@ impl View {
         definition: redb::TableDefinition<'_, K, V>,
     ) -> Result<ReadOnlyTable<K, V>, BlockError> {
         Ok(self.transaction.open_table(definition)?)
+    }
+
+    pub(crate) fn locators(&self) -> Result<&Locators, BlockError> {
+        if let Some(locators) = self.locators.get() {
+            return Ok(locators);
+        }
+        let locators = Locators::open(&self.transaction)?;
+        Ok(self.locators.get_or_init(|| locators))
     }
 
     /// The number of a tenant; `None` when the block has no data of it.
@@ -91,6 +104,7 @@ impl BlockFile {
                 path,
                 meta: RwLock::new(Meta::new(0)),
                 filter: Mutex::new(None),
+                may_have_divided: Mutex::new(None),
                 writer: Mutex::new(()),
                 is_removed: AtomicBool::new(false),
             };
@@ -112,6 +126,7 @@ impl BlockFile {
         self.check_exists()?;
         let database = database?;
         Ok(View {
+            locators: OnceLock::new(),
             transaction: database.begin_read()?,
             database,
         })
@@ -231,9 +246,7 @@ fn build_filter(view: &View) -> Result<Filter, BlockError> {
         return Ok(filter);
     }
     let mut filter = Filter::growing();
-    let tenants = view.table(TENANTS)?;
-    let locator = view.table(LOCATOR)?;
-    match fill_filter(&mut filter, &tenants, &locator) {
+    match fill_filter(&mut filter, view) {
         Err(error) if error.is_damage() => {
             tracing::error!(%error, "cannot build the filter of a block, so every lookup of a trace reads it");
             Ok(Filter::matching_everything())
@@ -263,22 +276,16 @@ fn stored_filter(view: &View) -> Result<Option<Filter>, BlockError> {
     Ok(Filter::from_rows(bytes))
 }
 
-/// A filter with a single layer, built from a whole locator.
-pub(crate) fn exact_filter(
-    tenants: &impl ReadableTable<&'static str, u16>,
-    locator: &impl ReadableTable<&'static [u8; 28], &'static [u8]>,
-) -> Result<Filter, BlockError> {
-    let traces = usize::try_from(locator.len()?).unwrap_or(usize::MAX);
+/// A filter with a single layer, built from all locators.
+pub(crate) fn exact_filter(view: &View) -> Result<Filter, BlockError> {
+    let traces = usize::try_from(view.locators()?.count()?).unwrap_or(usize::MAX);
     let mut filter = Filter::new(traces);
-    fill_filter(&mut filter, tenants, locator)?;
+    fill_filter(&mut filter, view)?;
     Ok(filter)
 }
 
-fn fill_filter(
-    filter: &mut Filter,
-    tenants: &impl ReadableTable<&'static str, u16>,
-    locator: &impl ReadableTable<&'static [u8; 28], &'static [u8]>,
-) -> Result<(), BlockError> {
+fn fill_filter(filter: &mut Filter, view: &View) -> Result<(), BlockError> {
+    let tenants = view.table(TENANTS)?;
     let mut seeds = BTreeMap::new();
     let mut order = KeyOrder::of_table("tenants");
     for row in tenants.iter()? {
@@ -290,19 +297,9 @@ fn fill_filter(
     if seeds.len() as u64 != tenants.len()? {
         return Err(corrupt("tenant"));
     }
-    let (mut found, mut order) = (0, KeyOrder::of_table("locator"));
-    for row in locator.iter()? {
-        let (key, _) = row?;
-        let key = *key.value();
-        order.check(key, true)?;
-        found += 1;
-        let (tenant, _, trace, _) = split_locator_key(&key).ok_or_else(|| corrupt("locator"))?;
+    view.locators()?.visit_all(|(tenant, _, trace), _, _| {
         let seed = seeds.get(&tenant).ok_or_else(|| corrupt("tenant"))?;
         filter.add(trace_hash(*seed, trace));
-    }
-    if found == locator.len()? {
-        Ok(())
-    } else {
-        Err(corrupt("locator"))
-    }
+        Ok(ControlFlow::Continue(()))
+    })
 }

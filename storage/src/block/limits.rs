@@ -9,7 +9,14 @@ pub const FILTER_ROW_BYTES: usize = 62 * 64;
 /// Most locators in a leaf page of redb (4 KiB): each has a key of 28 bytes, a value of at least five, and an end
 /// offset.
 pub const LEAF_LOCATORS: usize = 4_096 / 37;
-/// Most tenants in such a leaf page: each has a name of at least one byte, a number of two, and an end offset.
+/// Locators from which a table costs more than runs: a commit of 500 traces then writes 2.9 KB for each (measured). Smaller
+/// blocks keep the table, so a quiet cluster can still go back to 0.2.
+pub const TABLE_LOCATORS: u64 = 32_768;
+/// Most bytes of a chunk of a run of locators: with its key it just fits redb's page of 4 KiB.
+pub const LOCATOR_CHUNK_BYTES: usize = 4_050;
+/// A seal leaves the oldest run of locators alone if it is so many times as large as the others together.
+pub const SETTLED_RUN_RATIO: u64 = 16;
+/// Most tenants in a leaf page: each has a name of at least one byte, a number of two, and an end offset.
 pub const LEAF_TENANTS: usize = 4_096 / 7;
 /// Bits of the filter per trace: with seven bits set in one block of 512, one unknown trace in about 60 is looked up
 /// in vain.
@@ -24,11 +31,14 @@ pub const MAX_SUMMARY_BATCH_BYTES: usize = 64 << 20;
 /// Most pages that are read for one part of an export: with a few fragments from each, that takes some hundred
 /// milliseconds.
 pub const EXPORT_PAGES: usize = 16;
-/// Size of the spans at which a part of an export is complete, in bytes; it includes the whole page that reaches it.
+/// Bytes at which a part of an export is complete; it includes the whole page that reaches them. A page that is exported as
+/// it is counts with its stored size, another with the size of its spans.
 pub const EXPORT_BYTES: usize = 4 << 20;
 /// Number of spans as which a smaller page counts when attributes are hashed: opening a page takes as long as hashing so
 /// many.
 pub const SMALL_PAGE_SPANS: u64 = 200;
+/// Pages that a seal builds in one transaction: their locators take up to 10 MB of memory meanwhile.
+pub const SEAL_STEP_PAGES: usize = 16;
 /// Most tenants of one block: their numbers are 16 bits wide and the cluster has at most 10,000.
 pub const MAX_BLOCK_TENANTS: usize = 65_535;
 /// Smallest limit for open files: the current bucket, the one before it, and those of a query.

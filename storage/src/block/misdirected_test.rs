@@ -130,9 +130,10 @@ fn inventory(store: &BlockStore) -> Result<Inventory, BlockError> {
 /// that a comparison with another copy finds them.
 #[test]
 fn a_misdirected_page_is_detected_by_reads_or_by_a_comparison() {
-    for seals in [false, true] {
+    for (seals, runs_from) in [(false, u64::MAX), (true, u64::MAX), (false, 0)] {
         let disk = SimulatedDisk::new(1);
         let store = open(&disk, 1);
+        store.use_runs_from(runs_from);
         for (name, numbers) in TRACES {
             for start in numbers.step_by(STEP) {
                 store

@@ -18,6 +18,7 @@ mod error;
 mod file;
 mod filter;
 pub mod limits;
+mod locators;
 mod losses;
 mod markers;
 mod nested_keys;

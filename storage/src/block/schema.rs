@@ -27,7 +27,7 @@ pub(crate) const SUMS: TableDefinition<'_, (u16, u64), &[u8]> = TableDefinition:
 /// Tenant and hash to a resource and scope.
 pub(crate) const RESOURCES: TableDefinition<'_, &[u8; 18], &[u8]> =
     TableDefinition::new("resources");
-/// Tenant, shard, trace and fragment to [`Located`].
+/// Tenant, shard, trace and fragment to [`Located`]. A block with runs of locators lacks this table.
 pub(crate) const LOCATOR: TableDefinition<'_, &[u8; 28], &[u8]> = TableDefinition::new("locator");
 /// First sequence of a batch to its summaries.
 pub(crate) const SUMMARIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("summaries");

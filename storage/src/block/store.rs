@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use super::error::{BlockError, panic_as_damage};
 use super::file::{BlockFile, Residency, View};
 use super::filter::{tenant_seed, trace_hash};
 use super::limits::{COLUMN_CACHE_BYTES, SUMMARY_CACHE_BYTES};
+use super::locators::{Changes, Locators};
 use super::losses::{Unopenable, bucket_set_aside};
 use super::markers::{Marker, Markers};
 use super::open_files::{OpenFiles, Purpose, TEMPORARY_SUFFIX};
@@ -112,6 +114,10 @@ pub struct BlockStore {
     pub(crate) batches: BatchCache,
     pub(crate) columns: ColumnCache,
     pub(super) blocks: RwLock<Blocks>,
+    /// See [`Self::use_runs_from`].
+    runs_from: AtomicU64,
+    /// See [`Self::largest_table`].
+    largest_table: AtomicU64,
 }
 
 impl BlockStore {
@@ -139,6 +145,8 @@ impl BlockStore {
             dir: dir.to_owned(),
             options,
             blocks: RwLock::default(),
+            runs_from: AtomicU64::new(u64::MAX),
+            largest_table: AtomicU64::new(0),
         };
         let mut blocks = Blocks::default();
         for path in store.disk.list(dir)? {
@@ -174,6 +182,36 @@ impl BlockStore {
         store.compare_with_markers(&mut blocks)?;
         *store.blocks.write() = blocks;
         Ok(store)
+    }
+
+    /// From now on, a block changes to runs of locators once it has so many. Spandrel 0.2 cannot read such a block.
+    pub fn use_runs_from(&self, locators: u64) {
+        self.runs_from.fetch_min(locators, Ordering::Relaxed);
+    }
+
+    /// The most locators that a table had when it was written to, since the store was opened.
+    #[must_use]
+    pub fn largest_table(&self) -> u64 {
+        self.largest_table.load(Ordering::Relaxed)
+    }
+
+    /// Stores changes of the locators of a view, in the next transaction after it.
+    pub(super) fn change_locators(
+        &self,
+        view: View,
+        transaction: &redb::WriteTransaction,
+        changes: &Changes,
+    ) -> Result<(), BlockError> {
+        let locators = view.locators()?;
+        if matches!(locators, Locators::Table(_)) {
+            self.largest_table
+                .fetch_max(locators.count()?, Ordering::Relaxed);
+        }
+        let runs_from = self.runs_from.load(Ordering::Relaxed);
+        let changed = locators.change(transaction, changes, runs_from);
+        // A view that outlived the commit would keep the pages that it frees from being used again.
+        drop(view);
+        changed
     }
 
     /// The readable blocks from bucket `oldest` on, newest first.
@@ -320,14 +358,19 @@ impl BlockStore {
         }
         let database = self.open.get(write.bucket, &file.path, Purpose::Write)?;
         let transaction = commit::begin(&database)?;
-        let present = Present {
+        let view = file.view(&self.open)?;
+        let mut present = Present {
+            locators: view.locators()?,
+            added: Changes::new(),
             traces: &traces,
             unreadable,
         };
-        let Some((meta, traces)) = commit::apply(&transaction, write, present, &marks)? else {
+        let Some((meta, traces)) = commit::apply(&transaction, write, &mut present, &marks)? else {
             transaction.abort().map_err(redb_error)?;
             return Ok(0..0);
         };
+        let added = present.added;
+        self.change_locators(view, &transaction, &added)?;
         transaction.commit()?;
         let sequences = file.meta().last_sequence + 1..meta.last_sequence + 1;
         let unsealed = file.meta().sealed && !meta.sealed;
@@ -359,7 +402,10 @@ impl BlockStore {
             let _writer = file.lock()?;
             let database = self.open.get(bucket, &file.path, Purpose::Write)?;
             let transaction = commit::begin(&database)?;
-            let meta = commit::replace_summaries(&transaction, tenant, restated)?;
+            let view = file.view(&self.open)?;
+            let (meta, changes) =
+                commit::replace_summaries(&transaction, view.locators()?, tenant, restated)?;
+            self.change_locators(view, &transaction, &changes)?;
             transaction.commit()?;
             let sequences = file.meta().last_sequence + 1..meta.last_sequence + 1;
             file.set_meta(meta);

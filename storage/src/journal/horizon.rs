@@ -14,7 +14,7 @@ use crate::limits::MAX_DECODED_VERDICT_RECORDS;
 
 impl Journal {
     /// Whether the trace may have a verdict. Reads only memory, one cache line per slice. Never returns false for a
-    /// committed verdict whose slice is still held; each slice returns true for about 1 unknown trace in 500.
+    /// committed verdict whose slice is still held; each slice returns true for about 1 unknown trace in 2,500.
     #[must_use]
     pub fn maybe_decided(&self, shard: ShardId, tenant: &TenantId, trace: TraceId) -> bool {
         let mut seed = self.options.hash_seed;

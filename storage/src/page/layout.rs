@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use zstd::bulk::Compressor;
 
 use super::error::{PageError, corrupt};
-use super::field::{AS_SENT, FIRST_ATTRIBUTE, Step, UNKNOWN, ValueKind};
+use super::field::{AS_SENT, FIRST_ATTRIBUTE, FRAGMENTS, MARKS, Step, UNKNOWN, ValueKind};
 use super::limits::{
     GROUP_TARGET_BYTES, MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES, MAX_GROUP_RAW_BYTES,
     MAX_HEAD_RAW_BYTES, MAX_PAGE_SPANS,
@@ -383,6 +383,10 @@ impl GroupWriter {
     /// Returns the bytes of the page; the writer is empty afterwards.
     pub(crate) fn finish(&mut self, counts: Counts) -> std::io::Result<Vec<u8>> {
         self.close_group();
+        self.write_page(counts)
+    }
+
+    fn write_page(&mut self, counts: Counts) -> std::io::Result<Vec<u8>> {
         let mut head = Vec::with_capacity(self.groups.len() + self.columns.len() + 64);
         put_varint(&mut head, u64::from(counts.spans));
         put_varint(&mut head, u64::from(counts.fragments));
@@ -424,6 +428,58 @@ impl GroupWriter {
         writer.opens_group = true;
         writer.version = version_of(page)?;
         Some((writer, head.counts))
+    }
+
+    /// A page with another column of fragments, and without marks. Only the group of that column is compressed again.
+    /// `None` when the page is malformed, or has marks elsewhere than in its last group.
+    pub(crate) fn with_fragments(page: &[u8], column: &[u8]) -> Option<Vec<u8>> {
+        let (raw, groups_at) = Head::unpacked(page).ok()?;
+        let (head, mut writer) = (Head::parse(&raw, groups_at)?, Self::default());
+        let place = head.place(FRAGMENTS)?;
+        let marks = head.place(MARKS);
+        if marks.is_some_and(|marks| (marks.group + 1, marks.offset) != (head.groups.len(), 0)) {
+            return None;
+        }
+        let groups = marks.map_or(head.groups.len(), |marks| marks.group);
+        for (number, group) in head.groups.iter().take(groups).enumerate() {
+            let stored = page.get(group.offset..group.offset + group.stored_len)?;
+            if number == place.group {
+                let raw = group.open(stored).ok()?;
+                let (before, behind) =
+                    (raw.get(..place.offset), raw.get(place.offset + place.len..));
+                writer.current = [before?, column, behind?].concat();
+                writer.close_group();
+            } else {
+                writer.stored.extend_from_slice(stored);
+                writer.list(group);
+            }
+        }
+        let mut wire = Wire::new(&raw);
+        Head::parse_groups(&mut wire, groups_at)?;
+        writer.column_count = wire.minimal_varint()? - u64::from(marks.is_some());
+        for _ in 0..writer.column_count {
+            let step = wire.byte()?;
+            writer.columns.push(step);
+            match Step::from(step) {
+                MARKS => return None,
+                FIRST_ATTRIBUTE => {
+                    writer.columns.push(wire.byte()?);
+                    put_bytes(&mut writer.columns, wire.minimal_bytes()?);
+                }
+                _ => {}
+            }
+            writer.columns.push(wire.byte()?);
+            let len = wire.minimal_varint()?;
+            let is_replaced = Step::from(step) == FRAGMENTS;
+            let len = if is_replaced {
+                column.len() as u64
+            } else {
+                len
+            };
+            put_varint(&mut writer.columns, len);
+        }
+        writer.version = version_of(page)?;
+        writer.write_page(head.counts).ok()
     }
 
     /// Adds a group to the directory.

@@ -18,6 +18,7 @@ mod layout;
 pub mod limits;
 mod marks;
 mod read;
+mod renumber;
 mod search;
 mod shapes;
 mod sums;

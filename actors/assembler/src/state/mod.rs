@@ -164,14 +164,17 @@ impl ShardState {
             .sum()
     }
 
-    /// Tenants and ids of the kept traces.
+    /// Tenants and ids of the kept traces, each with the first bucket that it is written to.
     #[must_use]
-    pub fn kept_keys(&self) -> Vec<(TenantId, TraceId)> {
-        let kept = self
-            .entries()
-            .filter(|entry| matches!(entry.phase, Phase::Kept(_)));
-        kept.map(|entry| (self.tenants[entry.tenant as usize].clone(), entry.trace_id))
-            .collect()
+    pub fn kept_keys(&self) -> Vec<(TenantId, TraceId, Bucket)> {
+        let kept = self.entries().filter_map(|entry| {
+            let Phase::Kept(kept) = &entry.phase else {
+                return None;
+            };
+            let tenant = self.tenants[entry.tenant as usize].clone();
+            Some((tenant, entry.trace_id, entry.bucket.min(kept.record.bucket)))
+        });
+        kept.collect()
     }
 
     /// After a replay, leaves only the verdicts that the journal does not contain: their entries still wait for them.

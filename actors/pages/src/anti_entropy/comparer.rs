@@ -2,6 +2,7 @@
 //! fetches missing spans.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,12 +18,12 @@ use spandrel_storage::block::{BlockError, BlockVersion, Inventory, PagePlace, Sl
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::checked::CheckedHours;
 use super::inventory_cache::InventoryCache;
 use super::peer::{Peer, PeerError};
 use super::server::waits_for_page;
 use crate::limits::{
     COMPARE_EVERY_MS, COMPARE_RETRIES, COMPARE_RETRY_MS, COMPARE_ROUNDS, COMPARE_TICK_MS,
-    COPY_BYTES_PER_SECOND, COUNT_SPANS_PER_SECOND, COUNT_SPANS_PER_SECOND_URGENT,
     MAX_INVENTORY_SLICES,
 };
 use crate::meters;
@@ -46,6 +47,8 @@ pub(crate) struct ComparerArguments {
     pub(crate) link: Arc<dyn Link>,
     pub(crate) shards: Arc<[ActorRef<AssemblerMessage>]>,
     pub(crate) inventories: Arc<InventoryCache>,
+    /// The file of [`CheckedHours`].
+    pub(crate) checked_path: PathBuf,
 }
 
 /// Invariant: at most one bucket is being counted and one compared. Each step runs within one message.
@@ -53,6 +56,7 @@ pub(crate) struct ComparerState {
     arguments: ComparerArguments,
     /// Buckets that were compared lately.
     compared: BTreeMap<Bucket, LastComparison>,
+    checked: CheckedHours,
     counting: Option<Counting>,
     comparing: Option<Comparing>,
     /// A user has requested the comparison.
@@ -61,10 +65,14 @@ pub(crate) struct ComparerState {
 
 /// Result of the last comparison of a bucket. It is not repeated before `until`.
 struct LastComparison {
+    at: UnixNanos,
     until: Instant,
     /// All other holders responded, and no spans were missing in the end.
     is_complete: bool,
 }
+
+/// The other holders of a bucket, each with the shards to compare.
+type Peers = BTreeMap<NodeId, BTreeSet<ShardId>>;
 
 struct Counting {
     bucket: Bucket,
@@ -101,7 +109,12 @@ impl Actor for Comparer {
     ) -> Result<ComparerState, ActorProcessingErr> {
         let pause = Duration::from_millis(COMPARE_TICK_MS);
         myself.send_after(pause, || ComparerMessage::Tick);
+        let (shared, path) = (
+            Arc::clone(&arguments.shared),
+            arguments.checked_path.clone(),
+        );
         Ok(ComparerState {
+            checked: CheckedHours::read(shared, path).await,
             arguments,
             compared: BTreeMap::new(),
             counting: None,
@@ -126,7 +139,8 @@ impl Actor for Comparer {
             ComparerMessage::Pending(reply) => {
                 // A node that is short of disk compares nothing, and must not keep others from leaving.
                 let goes_on = state.is_urgent && !state.arguments.shared.pressure.disk.is_short();
-                let pending = state.due().filter(|_| goes_on).map(|(bucket, _)| bucket);
+                let pending = state.due(state.comparable()).filter(|_| goes_on);
+                let pending = pending.map(|(bucket, _)| bucket);
                 let _ = reply.send(pending.collect());
             }
             ComparerMessage::Tick => {
@@ -152,25 +166,26 @@ impl ComparerState {
     /// Runs a step and returns the pause before the next one.
     async fn tick(&mut self) -> Duration {
         let pause = Duration::from_millis(COMPARE_TICK_MS);
-        let shared = &self.arguments.shared;
-        // Spans from clients and copies of data with too few holders have priority.
-        let is_copying = shared
-            .copy_progress
-            .bucket_being_copied
-            .load(Ordering::Relaxed)
-            != u64::MAX;
-        if shared.pressure.level() >= 2 || is_copying || shared.pressure.disk.is_short() {
-            return pause;
-        }
         if self.counting.is_some() {
-            return self.count_step().await;
+            self.count_step().await;
+            return Duration::ZERO;
         }
         if let Some(bucket) = self.arguments.inventories.next_requested() {
             self.start_counting(bucket);
             return Duration::ZERO;
         }
+        // Copies have priority, and a short disk has no room for missing spans. Counts go on, because a move needs them.
+        let shared = &self.arguments.shared;
+        let is_copying = !shared.copy_progress.buckets_being_copied.lock().is_empty();
+        if is_copying || shared.pressure.disk.is_short() {
+            return pause;
+        }
         if self.comparing.is_none() {
-            let next = self.due().next();
+            let next = self.due(self.comparable()).min_by_key(|(bucket, _)| {
+                // An hour whose comparisons fail must not keep the others waiting.
+                let tried = self.compared.get(bucket).map(|last| last.at);
+                tried.max(Some(self.checked.since(*bucket)))
+            });
             self.comparing = next.map(|(bucket, peers)| Comparing {
                 bucket,
                 own: self.current_inventory(bucket),
@@ -203,36 +218,32 @@ impl ComparerState {
         self.arguments.inventories.current(bucket, block.version())
     }
 
-    /// Buckets that are due for a comparison, newest first: other nodes should hold them too, and no more pages are
-    /// expected. There may be no readable block; then all spans are missing.
-    fn due(&self) -> impl Iterator<Item = (Bucket, BTreeMap<NodeId, BTreeSet<ShardId>>)> {
-        let (shared, now) = (&self.arguments.shared, Instant::now());
-        let state = self.arguments.settings.state();
+    /// The buckets that other nodes should hold too, and for which no more pages are expected. There may be no readable
+    /// block; then all spans are missing.
+    fn comparable(&self) -> Vec<(Bucket, Peers)> {
+        let (shared, state) = (&self.arguments.shared, self.arguments.settings.state());
         let blocks = shared.storage.blocks.buckets().unwrap_or_default();
         let unsealed = blocks
             .iter()
             .filter(|block| !block.sealed && block.unopenable.is_none());
         let unsealed: BTreeSet<Bucket> = unsealed.map(|block| block.bucket).collect();
-        let waited = PAGE_MAX_AGE_MS * UnixNanos::PER_MILLI;
-        let is_due = |bucket: &Bucket| {
-            let age = shared
-                .env
-                .now()
-                .since(bucket.end(shared.storage.bucket_nanos));
-            let is_compared = self
-                .compared
-                .get(bucket)
-                .is_some_and(|last| last.until > now);
-            age > waited && !unsealed.contains(bucket) && !is_compared
+        let (now, waited) = (shared.env.now(), PAGE_MAX_AGE_MS * UnixNanos::PER_MILLI);
+        let is_closed = |bucket: &Bucket| {
+            now.since(bucket.end(shared.storage.bucket_nanos)) > waited
+                && !unsealed.contains(bucket)
         };
         let held = state.holders.range(self.oldest_bucket()..);
-        let buckets: Vec<Bucket> = held.map(|(bucket, _)| *bucket).filter(is_due).collect();
-        let me = shared.node;
-        let with_peers = buckets.into_iter().rev().map(move |bucket| {
-            let peers = comparable_nodes(&state, me, bucket);
-            (bucket, peers)
-        });
-        with_peers.filter(|(_, peers)| !peers.is_empty())
+        let closed = held.map(|(bucket, _)| *bucket).filter(is_closed);
+        let peers = closed.map(|bucket| (bucket, comparable_nodes(&state, shared.node, bucket)));
+        peers.filter(|(_, peers)| !peers.is_empty()).collect()
+    }
+
+    /// Those that were not compared lately.
+    fn due(&self, comparable: Vec<(Bucket, Peers)>) -> impl Iterator<Item = (Bucket, Peers)> {
+        comparable.into_iter().filter(|(bucket, _)| {
+            let last = self.compared.get(bucket);
+            last.is_none_or(|last| last.until <= Instant::now())
+        })
     }
 
     /// The oldest bucket to compare. The one before it is about to expire. Moved hours are left out: a node would fetch
@@ -250,7 +261,10 @@ impl ComparerState {
         self.compared
             .retain(|bucket, _| holders.contains_key(bucket));
         let shared = &self.arguments.shared;
-        let due = self.due().count() as u64;
+        let comparable = self.comparable();
+        let since = comparable.iter().map(|(it, _)| self.checked.since(*it));
+        meters::longest_unchecked(since.min().map_or(0, |at| shared.env.now().since(at)));
+        let due = self.due(comparable).count() as u64;
         let differing = self.compared.values().filter(|rest| !rest.is_complete);
         shared
             .copy_progress
@@ -261,11 +275,7 @@ impl ComparerState {
             .differing
             .store(differing.count() as u64, Ordering::Relaxed);
         let comparing = self.comparing.as_ref();
-        let comparing = comparing.map_or(u64::MAX, |comparing| comparing.bucket.0.into());
-        shared
-            .copy_progress
-            .bucket_being_compared
-            .store(comparing, Ordering::Relaxed);
+        *shared.copy_progress.bucket_being_compared.lock() = comparing.map(|it| it.bucket);
     }
 
     fn start_counting(&mut self, bucket: Bucket) {
@@ -296,12 +306,11 @@ impl ComparerState {
         }
     }
 
-    async fn count_step(&mut self) -> Duration {
+    async fn count_step(&mut self) {
         let Some(mut counting) = self.counting.take() else {
-            return Duration::ZERO;
+            return;
         };
         let (shared, bucket) = (Arc::clone(&self.arguments.shared), counting.bucket);
-        let before = counting.inventory.spans_read;
         let step = move || {
             let Counting {
                 after, inventory, ..
@@ -311,8 +320,11 @@ impl ComparerState {
             (counting, next, block)
         };
         let shared = &self.arguments.shared;
-        let (mut counting, next, block) = shared.block(Stage::Copy, step).await;
-        let spans = counting.inventory.spans_read - before;
+        let (mut counting, next, block) = if self.is_urgent {
+            shared.block(Stage::Copy, step).await
+        } else {
+            shared.in_background(Stage::Copy, step).await
+        };
         let is_same = matches!(block, Ok(Some(block)) if block.version() == counting.version);
         let is_large = counting.inventory.tallies.len() > MAX_INVENTORY_SLICES;
         let inventory = match next {
@@ -338,7 +350,7 @@ impl ComparerState {
             Ok(Some(next)) => {
                 counting.after = next;
                 self.counting = Some(counting);
-                return self.pause_after(spans);
+                return;
             }
             Ok(None) => {
                 meters::spans_counted(counting.inventory.spans_read);
@@ -350,16 +362,6 @@ impl ComparerState {
             let inventories = &self.arguments.inventories;
             inventories.insert(bucket, counting.version, inventory);
         }
-        self.pause_after(spans)
-    }
-
-    fn pause_after(&self, spans: u64) -> Duration {
-        let rate = if self.is_urgent {
-            COUNT_SPANS_PER_SECOND_URGENT
-        } else {
-            COUNT_SPANS_PER_SECOND
-        };
-        Duration::from_millis(spans * 1_000 / rate)
     }
 
     /// Requests the counts of the next peer, or fetches the missing spans of the next slice.
@@ -371,14 +373,14 @@ impl ComparerState {
         let outcome = match comparing.current.take() {
             Some((node, mut slices)) => match slices.pop() {
                 Some(slice) => {
-                    let transferred = self.peer(node, bucket, own).repair_slice(&slice).await;
-                    if matches!(transferred, Err(PeerError::NotReady(_))) {
+                    let fetched = self.peer(node, bucket, own).repair_slice(&slice).await;
+                    if matches!(fetched, Err(PeerError::NotReady(_))) {
                         slices.push(slice);
                     }
                     comparing.current = Some((node, slices));
-                    transferred
+                    fetched
                 }
-                None => Ok(Default::default()),
+                None => Ok(0),
             },
             None => {
                 let Some((node, shards)) = comparing.peers.pop_front() else {
@@ -397,7 +399,7 @@ impl ComparerState {
                     Ok(slices) => {
                         comparing.current = Some((node, slices));
                         comparing.retries = 0;
-                        Ok(Default::default())
+                        Ok(0)
                     }
                     Err(reason) => {
                         if matches!(reason, PeerError::NotReady(_)) {
@@ -409,9 +411,9 @@ impl ComparerState {
             }
         };
         match outcome {
-            Ok(transferred) => {
-                if transferred.spans > 0 {
-                    let (bucket, spans) = (bucket.0, transferred.spans);
+            Ok(spans) => {
+                if spans > 0 {
+                    let bucket = bucket.0;
                     tracing::warn!(
                         bucket,
                         spans,
@@ -421,8 +423,7 @@ impl ComparerState {
                     comparing.has_fetched = true;
                 }
                 self.comparing = Some(comparing);
-                let millis = transferred.bytes as u64 * 1_000 / COPY_BYTES_PER_SECOND;
-                Duration::from_millis(millis)
+                Duration::ZERO
             }
             Err(PeerError::NotReady(reason)) => self.retry_later(comparing, &reason),
             Err(PeerError::Failed(reason)) => {
@@ -501,6 +502,7 @@ impl ComparerState {
         }
         if comparing.is_complete && left == 0 && !comparing.has_fetched {
             meters::bucket_compared();
+            self.checked.note(bucket, self.oldest_bucket()).await;
             self.finish(bucket, COMPARE_EVERY_MS, true);
         } else {
             self.finish(bucket, COMPARE_RETRY_MS, false);
@@ -510,8 +512,12 @@ impl ComparerState {
 
     fn finish(&mut self, bucket: Bucket, millis: u64, is_complete: bool) {
         let until = Instant::now() + Duration::from_millis(millis);
-        self.compared
-            .insert(bucket, LastComparison { until, is_complete });
+        let last = LastComparison {
+            at: self.arguments.shared.env.now(),
+            until,
+            is_complete,
+        };
+        self.compared.insert(bucket, last);
         if self
             .comparing
             .as_ref()

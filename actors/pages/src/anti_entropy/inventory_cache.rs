@@ -47,7 +47,7 @@ impl InventoryCache {
     }
 
     /// The inventory of a block in this version, unless it is older than [`INVENTORY_MAX_AGE_MS`].
-    pub(super) fn current(&self, bucket: Bucket, version: BlockVersion) -> Option<Arc<Inventory>> {
+    pub(crate) fn current(&self, bucket: Bucket, version: BlockVersion) -> Option<Arc<Inventory>> {
         let state = self.0.lock();
         let mut cached = state.cached.iter();
         let known = cached.find(|cached| {
@@ -80,7 +80,7 @@ impl InventoryCache {
     }
 
     /// Requests the inventory of a bucket.
-    pub(super) fn request(&self, bucket: Bucket) {
+    pub(crate) fn request(&self, bucket: Bucket) {
         self.0.lock().requested.insert(bucket);
     }
 

@@ -7,6 +7,7 @@
 //! The other node does the same, so both end with all spans. No node deletes spans because another one lacks them: they
 //! may be the last copy.
 //!
+//! - The hour that has been unchecked for longest comes first, so each has its turn even if a round takes more than a day.
 //! - Two nodes are compared only if both hold every term of the shard in the bucket: a block does not record the term
 //!   of a span.
 //! - An unreadable page is removed only after all spans of its traces are on other pages of this node. Earlier, the
@@ -16,6 +17,7 @@
 //!   that got spans is compared again, and is not sealed meanwhile.
 //! - A bucket with more than `MAX_INVENTORY_SLICES` slices is not compared, which is logged.
 
+mod checked;
 mod comparer;
 mod inventory_cache;
 mod peer;
@@ -23,5 +25,5 @@ mod server;
 
 pub(crate) use comparer::{Comparer, ComparerArguments, ComparerMessage};
 pub(crate) use inventory_cache::InventoryCache;
-pub(crate) use peer::{count_doubtful, start_comparisons};
+pub(crate) use peer::{PeerError, call, count_doubtful, start_comparisons};
 pub(crate) use server::{InventoryServer, start_comparison};

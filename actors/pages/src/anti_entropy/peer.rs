@@ -22,7 +22,7 @@ use spandrel_storage::block::{Inventory, Slice, Tally};
 
 use crate::error::TransferError;
 use crate::limits::{COPY_CALL_MS, INVENTORY_TRACES, MAX_INVENTORY_SLICES};
-use crate::re_replication::{FetchStep, PartFetcher, store_part};
+use crate::re_replication::{PartFetcher, store_part};
 
 /// Another node that should hold the same data of a bucket.
 pub(super) struct Peer<'a> {
@@ -36,7 +36,7 @@ pub(super) struct Peer<'a> {
 
 /// Why a request to a peer failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PeerError {
+pub(crate) enum PeerError {
     /// The peer is not ready yet.
     NotReady(String),
     /// Repeating the request is useless.
@@ -45,17 +45,11 @@ pub(super) enum PeerError {
 
 impl From<TransferError> for PeerError {
     fn from(error: TransferError) -> Self {
-        Self::Failed(error.to_string())
+        match error {
+            TransferError::NoMemory => Self::NotReady(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
     }
-}
-
-/// Amount of fetched data.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Transferred {
-    /// Spans that this node lacked.
-    pub(super) spans: u64,
-    /// Bytes received.
-    pub(super) bytes: usize,
 }
 
 impl Peer<'_> {
@@ -73,24 +67,22 @@ impl Peer<'_> {
         Ok(differing.filter(is_kept).collect())
     }
 
-    /// Fetches the missing spans of a slice.
-    pub(super) async fn repair_slice(&self, slice: &Slice) -> Result<Transferred, PeerError> {
-        let (mut transferred, mut after) = (Transferred::default(), None);
+    /// Fetches the missing spans of a slice, and returns their number.
+    pub(super) async fn repair_slice(&self, slice: &Slice) -> Result<u64, PeerError> {
+        let (mut fetched, mut after) = (0, None);
         loop {
             let theirs = self.traces(slice, after).await?;
             let Some((last, _)) = theirs.last() else {
-                return Ok(transferred);
+                return Ok(fetched);
             };
             after = Some(*last);
             let is_last = theirs.len() < INVENTORY_TRACES;
             let missing = self.missing(slice, theirs).await?;
             if !missing.is_empty() {
-                let more = self.fetch(slice, &missing).await?;
-                transferred.spans += more.spans;
-                transferred.bytes += more.bytes;
+                fetched += self.fetch(slice, &missing).await?;
             }
             if is_last {
-                return Ok(transferred);
+                return Ok(fetched);
             }
         }
     }
@@ -113,38 +105,25 @@ impl Peer<'_> {
             Ok(missing.map(|((trace, _), _)| trace).collect())
         };
         let missing: Result<_, spandrel_storage::block::BlockError> =
-            self.shared.block(Stage::Copy, read).await;
+            self.shared.in_background(Stage::Copy, read).await;
         missing.map_err(|error| PeerError::Failed(error.to_string()))
     }
 
-    async fn fetch(&self, slice: &Slice, traces: &[TraceId]) -> Result<Transferred, PeerError> {
+    async fn fetch(&self, slice: &Slice, traces: &[TraceId]) -> Result<u64, PeerError> {
         let request = CopyRequest {
             bucket: self.bucket.0.into(),
             traces: Some(named(&slice.tenant, slice.shard, traces)),
             ..CopyRequest::default()
         };
-        let (mut fetcher, mut transferred) = (PartFetcher::default(), Transferred::default());
-        loop {
-            match fetcher.next(self.link, self.node, request.clone()).await? {
-                FetchStep::Piece(_) => {}
-                FetchStep::Part(part, is_last) => {
-                    if !part.is_empty() {
-                        let credit = self.shared.pool.try_take(part.len() as u64);
-                        let _credit = credit.ok_or_else(|| {
-                            PeerError::NotReady("not enough memory for the spans".to_owned())
-                        })?;
-                        let (shards, bucket) = (BTreeSet::from([slice.shard]), self.bucket);
-                        transferred.bytes += part.len();
-                        let unreadable = self.unreadable.clone();
-                        let stored = store_part(self.shared, bucket, shards, part, unreadable);
-                        transferred.spans += stored.await?;
-                    }
-                    if is_last {
-                        return Ok(transferred);
-                    }
-                }
+        let (mut fetcher, mut spans) = (PartFetcher::default(), 0);
+        while !fetcher.is_finished() {
+            let next = fetcher.next((self.link, self.node), request.clone(), &self.shared.pool);
+            if let Some((part, _credit)) = next.await? {
+                let (shards, unreadable) = ([slice.shard].into(), self.unreadable.clone());
+                spans += store_part(self.shared, self.bucket, shards, part, unreadable).await?;
             }
         }
+        Ok(spans)
     }
 
     async fn slices(
@@ -215,7 +194,7 @@ impl Peer<'_> {
     }
 }
 
-async fn call(
+pub(crate) async fn call(
     link: &dyn Link,
     node: NodeId,
     request: &InventoryRequest,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use ractor::ActorRef;
 use spandrel_link::{Caller, IncomingCall, PeerHandler};
-use spandrel_model::ids::{Bucket, ShardId, TraceId};
+use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId};
 use spandrel_runtime::wire::inventory_answer::Answer;
 use spandrel_runtime::wire::inventory_request::Ask;
 use spandrel_runtime::wire::{
@@ -20,7 +20,9 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::comparer::ComparerMessage;
 use super::inventory_cache::InventoryCache;
+use super::peer::PeerError;
 use crate::limits::{INVENTORY_SLICES_PER_RESPONSE, INVENTORY_TRACES, MAX_INVENTORY_REQUESTS};
+use crate::moves::Giver;
 
 /// Handler of [`PeerService::Inventory`](spandrel_link::PeerService::Inventory). Cheap to clone.
 #[derive(Clone)]
@@ -29,6 +31,7 @@ pub(crate) struct InventoryServer {
     shards: Arc<[ActorRef<AssemblerMessage>]>,
     inventories: Arc<InventoryCache>,
     comparer: ActorRef<ComparerMessage>,
+    giver: Arc<Giver>,
     running: Arc<Semaphore>,
 }
 
@@ -64,18 +67,24 @@ impl PeerHandler for InventoryServer {
             reply,
             ..
         } = call;
-        let Caller::Node(_) = from else {
+        let Caller::Node(from) = from else {
             let _ = reply.send(Err("only cluster members may compare data".to_owned()));
             return;
         };
-        let Ok(permit) = Arc::clone(&self.running).try_acquire_owned() else {
+        let Ok(request) = InventoryRequest::decode(request) else {
+            let _ = reply.send(Ok(message(Err(Refusal::failed("malformed request")))));
+            return;
+        };
+        let permit = Arc::clone(&self.running).try_acquire_owned();
+        // All nodes may ask for hours at the same moment, and that reads no pages.
+        if permit.is_err() && !matches!(request.ask, Some(Ask::Move(_))) {
             let refusal = Refusal::not_ready("busy with other requests");
             let _ = reply.send(Ok(message(Err(refusal))));
             return;
-        };
+        }
         let server = self.clone();
         self.shared.spawn_job("inventory", async move {
-            let answer = server.handle(request).await;
+            let answer = server.handle(from, request).await;
             // The reply is sent even if the sender has given up. Meanwhile the permit has limited how many requests
             // read pages.
             let _ = reply.send(Ok(message(answer)));
@@ -100,18 +109,19 @@ impl InventoryServer {
         shards: Arc<[ActorRef<AssemblerMessage>]>,
         inventories: Arc<InventoryCache>,
         comparer: ActorRef<ComparerMessage>,
+        giver: Arc<Giver>,
     ) -> Self {
         Self {
             shared,
             shards,
             inventories,
             comparer,
+            giver,
             running: Arc::new(Semaphore::new(MAX_INVENTORY_REQUESTS)),
         }
     }
 
-    async fn handle(&self, request: Bytes) -> Result<Answer, Refusal> {
-        let request = InventoryRequest::decode(request).map_err(Refusal::failed)?;
+    async fn handle(&self, from: NodeId, request: InventoryRequest) -> Result<Answer, Refusal> {
         let bucket = u32::try_from(request.bucket).map_err(Refusal::failed)?;
         let bucket = Bucket(bucket);
         match request.ask {
@@ -124,6 +134,11 @@ impl InventoryServer {
                 Ok(Answer::Looks(Look {}))
             }
             Some(Ask::Doubts(Look {})) => self.doubts().await.map(Answer::Doubts),
+            Some(Ask::Move(request)) => match self.giver.answer(from, request).await {
+                Ok(answer) => Ok(Answer::Move(answer)),
+                Err(PeerError::NotReady(reason)) => Err(Refusal::not_ready(&reason)),
+                Err(PeerError::Failed(reason)) => Err(Refusal::failed(reason)),
+            },
             None => Err(Refusal::failed("empty request")),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, ignore_damage};
 use spandrel_storage::block::{BlockError, BlockWrite, FragmentLocation};
@@ -130,6 +130,10 @@ fn split_traces(
     let (known, mut split_traces) = (shared.storage.known_verdicts(), Vec::new());
     let hour = write.bucket.start(shared.storage.bucket_nanos);
     let has_archives = !shared.cold.catalogue.hours().is_empty();
+    let mut of_copies = match from {
+        SpansFrom::Node { .. } => fragments_of_copies(shared, write),
+        SpansFrom::Journal { .. } => BTreeMap::new(),
+    };
     let has_unknown_archives = shared.last_unknown_hour(&write.tenant).is_some();
     for (key @ (shard, trace), numbers) in traces {
         let own = || numbers.iter().filter_map(|&at| write.summaries.get(at));
@@ -162,11 +166,14 @@ fn split_traces(
         } else {
             write.bucket
         };
-        let others = shared
-            .storage
-            .blocks
-            .fragments_since(oldest, &write.tenant, shard, trace);
-        let mut others = ignore_damage(trace, others)?;
+        let blocks = &shared.storage.blocks;
+        let mut others = match of_copies.remove(&key).filter(|_| !may_be_divided) {
+            Some(others) => others,
+            None => ignore_damage(
+                trace,
+                blocks.fragments_since(oldest, &write.tenant, shard, trace),
+            )?,
+        };
         others.retain(|other| {
             other.bucket != write.bucket || !own().any(|own| own.fragment == other.fragment)
         });
@@ -176,13 +183,18 @@ fn split_traces(
             others,
             is_compared: false,
             is_divided: false,
+            follows_other_hour: false,
         };
         split.is_compared =
             compared.is_some_and(|it| it.still_holds(shared, &write.tenant, &split));
         let may_lack_earlier = has_earlier || (may_be_divided && has_unknown_archives);
         split.is_divided = (may_lack_earlier && split.others.is_empty())
             || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));
-        if !split.others.is_empty() || numbers.len() > 1 || split.is_divided {
+        // This node may never get the earlier hour, and must then tell queries about the trace.
+        split.follows_other_hour = matches!(from, SpansFrom::Node { .. })
+            && own().any(|own| own.start < hour && rows_of(write, key) < own.span_count);
+        let is_partial = split.is_divided || split.follows_other_hour;
+        if !split.others.is_empty() || numbers.len() > 1 || is_partial {
             split_traces.push(Split {
                 own: numbers,
                 ..split
@@ -190,4 +202,29 @@ fn split_traces(
         }
     }
     Ok(split_traces)
+}
+
+/// The stored fragments of the traces in a copy, from the blocks that their times name. It is empty after an error, so that
+/// each trace is looked up by itself.
+fn fragments_of_copies(
+    shared: &Shared,
+    write: &BlockWrite,
+) -> BTreeMap<(ShardId, TraceId), Vec<FragmentLocation>> {
+    let mut times = BTreeMap::new();
+    for one in &write.summaries {
+        let known = times.entry((one.shard, one.trace_id));
+        let (start, end) = known.or_insert((one.start, one.start));
+        (*start, *end) = (one.start.min(*start), one.end.max(one.start).max(*end));
+    }
+    let traces = Vec::from_iter(times.keys().copied());
+    let times = Vec::from_iter(times.into_values().map(|(start, end)| start..=end));
+    let blocks = &shared.storage.blocks;
+    let found = blocks.fragments_of_copies(&write.tenant, &traces, &times);
+    traces.into_iter().zip(found.unwrap_or_default()).collect()
+}
+
+/// The number of a trace's spans in a write.
+fn rows_of(write: &BlockWrite, trace: (ShardId, TraceId)) -> u32 {
+    let fragments = write.pages.iter().flat_map(|page| page.fragments_of(trace));
+    fragments.map(|fragment| fragment.rows).sum()
 }

@@ -35,6 +35,8 @@ pub(super) struct Split {
     pub(super) is_compared: bool,
     /// Archives or other nodes have further spans.
     pub(super) is_divided: bool,
+    /// Its summary in a copy also covers spans of an earlier hour.
+    pub(super) follows_other_hour: bool,
 }
 
 /// The changes beside a write.
@@ -134,10 +136,9 @@ pub(super) fn merge_summaries(
         }
         let (probability, (shard, trace_id)) = (whole.decision.probability, trace.key);
         let is_reweighed = least < Some(probability);
-        let has_other_hours = trace
-            .others
-            .iter()
-            .any(|other| other.bucket != write.bucket);
+        let mut others = trace.others.iter();
+        let has_other_hours =
+            trace.follows_other_hour || others.any(|other| other.bucket != write.bucket);
         if is_divided || is_reweighed || is_archived || has_other_hours {
             merged.continued.push(ContinuedTrace {
                 shard,

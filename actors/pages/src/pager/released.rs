@@ -148,6 +148,7 @@ fn merge(
             others,
             is_compared: false,
             is_divided: false,
+            follows_other_hour: false,
         };
         // The block may have gone meanwhile.
         let is_here = split.others.iter().any(|other| other.bucket == bucket);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use spandrel_link::{Link, LinkClass, PeerService};
+use spandrel_model::credit::{Credit, CreditPool};
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_runtime::wire::copy_answer::Answer;
 use spandrel_runtime::wire::{CopyAnswer, CopyPiece, CopyRequest};
@@ -17,47 +18,64 @@ use crate::error::TransferError::{self, Malformed};
 use crate::limits::{COPY_CALL_MS, MAX_COPY_PART_BYTES};
 use crate::pager::{SpansFrom, commit_pages};
 
-/// Assembles a part from its pieces.
+/// Fetches the parts of a block in their order.
 #[derive(Debug, Default)]
 pub(crate) struct PartFetcher {
     /// The last page of the previous part.
-    pub(crate) after: PagePlace,
-    part: Vec<u8>,
-}
-
-/// Progress after a piece.
-pub(crate) enum FetchStep {
-    /// The part is incomplete. Contains the number of received bytes.
-    Piece(usize),
-    /// The part is complete; it may be empty. The flag is true for the last part.
-    Part(Bytes, bool),
+    after: PagePlace,
+    is_finished: bool,
+    /// The block that the parts are from; 0 before the first, and if the holder runs 0.2.
+    block_id: u64,
+    pages_read: u64,
+    block_pages: u64,
 }
 
 impl PartFetcher {
-    /// Requests the next piece. `request` selects the data; the position is added here.
+    /// Fetches the next part, with the credit for it; `None` if it is empty. `request` selects the data, and the position is
+    /// added here. After an error, the next call asks for the same part.
     pub(crate) async fn next(
         &mut self,
-        link: &dyn Link,
-        from: NodeId,
+        (link, from): (&dyn Link, NodeId),
         request: CopyRequest,
-    ) -> Result<FetchStep, TransferError> {
-        let request = CopyRequest {
+        pool: &Arc<CreditPool>,
+    ) -> Result<Option<(Bytes, Credit)>, TransferError> {
+        let mut request = CopyRequest {
             after_tenant: self.after.tenant.into(),
             after_page: self.after.page,
-            offset: self.part.len() as u64,
             reads_raw_fields: true,
             ..request
         };
-        let piece = request_piece(link, from, &request).await?;
-        let bytes = piece.bytes.len();
-        self.part.extend_from_slice(&piece.bytes);
-        let has = self.part.len() as u64;
-        if has < piece.part_bytes && bytes > 0 && piece.part_bytes <= MAX_COPY_PART_BYTES {
-            return Ok(FetchStep::Piece(bytes));
+        let first = request_piece(link, from, &request).await?;
+        let wrong_length = || Malformed("a part has the wrong length");
+        if first.part_bytes > MAX_COPY_PART_BYTES {
+            return Err(wrong_length());
         }
-        if has != piece.part_bytes {
-            return Err(Malformed("a part has the wrong length"));
+        if ![0, first.block_id].contains(&self.block_id) {
+            return Err(Malformed("the block was replaced meanwhile"));
         }
+        let credit = (first.part_bytes > 0).then(|| pool.try_take(first.part_bytes));
+        let credit = credit.map(|it| it.ok_or(TransferError::NoMemory));
+        let credit = credit.transpose()?;
+        let length = usize::try_from(first.part_bytes).map_err(|_| wrong_length())?;
+        let mut part = Vec::with_capacity(length);
+        part.extend_from_slice(&first.bytes);
+        while part.len() < length {
+            request.offset = part.len() as u64;
+            let piece = request_piece(link, from, &request).await?;
+            if piece.bytes.is_empty() || piece.part_bytes != first.part_bytes {
+                return Err(wrong_length());
+            }
+            part.extend_from_slice(&piece.bytes);
+        }
+        if part.len() != length {
+            return Err(wrong_length());
+        }
+        self.pass(&first)?;
+        Ok(credit.map(|credit| (part.into(), credit)))
+    }
+
+    /// Moves on to the part after that of a piece.
+    fn pass(&mut self, piece: &CopyPiece) -> Result<(), TransferError> {
         if !piece.is_last {
             let after = PagePlace {
                 tenant: u16::try_from(piece.next_tenant)
@@ -69,8 +87,25 @@ impl PartFetcher {
             }
             self.after = after;
         }
-        let part = std::mem::take(&mut self.part);
-        Ok(FetchStep::Part(part.into(), piece.is_last))
+        self.is_finished = piece.is_last;
+        (self.block_id, self.block_pages) = (piece.block_id, piece.block_pages);
+        self.pages_read = self.pages_read.saturating_add(piece.pages_read);
+        Ok(())
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+
+    /// Whether it would notice that the holder has another block after a pause.
+    pub(crate) fn can_resume(&self) -> bool {
+        self.block_id != 0
+    }
+
+    /// The share of the block's pages that it has passed, 0 to 1.
+    #[allow(clippy::cast_precision_loss)] // an estimate for people
+    pub(crate) fn share(&self) -> f64 {
+        (self.pages_read as f64 / self.block_pages.max(1) as f64).min(1.0)
     }
 }
 
@@ -103,7 +138,7 @@ pub(crate) async fn store_part(
 ) -> Result<u64, TransferError> {
     let worker = Arc::clone(shared);
     let write = move || -> Result<u64, TransferError> {
-        let write = BlockWrite::unpack(&part)?;
+        let mut write = BlockWrite::unpack(&part)?;
         let fragments = write.pages.iter().flat_map(|page| &page.fragments);
         let of_shards = fragments.map(|fragment| fragment.head.shard);
         let summaries = write.summaries.iter().map(|summary| summary.shard);
@@ -111,6 +146,7 @@ pub(crate) async fn store_part(
         if write.bucket != bucket || !named.all(|shard| shards.contains(&shard)) {
             return Err(Malformed("the part contains other data than requested"));
         }
+        write.prepare();
         let spans = || {
             let block = worker.storage.blocks.block(bucket);
             block.map_or(0, |block| block.map_or(0, |block| block.spans))
@@ -119,5 +155,5 @@ pub(crate) async fn store_part(
         commit_pages(&worker, write, &SpansFrom::Node { unreadable })?;
         Ok(spans().saturating_sub(before))
     };
-    shared.block(Stage::Copy, write).await
+    shared.in_background(Stage::Copy, write).await
 }

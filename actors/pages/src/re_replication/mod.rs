@@ -8,7 +8,7 @@
 //! complete.
 //!
 //! - Only finished terms are copied. A holder counts if it is a member, is not leaving, and has not been down for ten
-//!   minutes. If it returns later, the extra copy stays until its retention has passed.
+//!   minutes. If it returns later, the extra copy stays until its retention has passed, or its disk is the fuller one.
 //! - A holder refuses while kept traces of the bucket wait for their page, while it does not know whether the last
 //!   records of the term are committed, when its journal lost records and another node has the data, and when a page is
 //!   unreadable. One such page delays the whole bucket of that holder. A holder only remembers until its next restart
@@ -20,10 +20,12 @@
 //! copied.
 
 mod copier;
+mod copy;
 mod fetch;
 mod lost_blocks;
+mod progress;
 mod server;
 
 pub(crate) use copier::{Copier, CopierArguments, CopierMessage};
-pub(crate) use fetch::{FetchStep, PartFetcher, store_part};
+pub(crate) use fetch::{PartFetcher, store_part};
 pub(crate) use server::CopyServer;

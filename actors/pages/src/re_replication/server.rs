@@ -17,12 +17,12 @@ use spandrel_raft::state::{HolderKey, NodeState};
 use spandrel_runtime::wire::copy_answer::Answer;
 use spandrel_runtime::wire::{CopyAnswer, CopyPiece, CopyRefusal, CopyRequest, NamedTraces};
 use spandrel_runtime::{AssemblerMessage, Shared, Site, Stage};
-use spandrel_storage::block::PagePlace;
+use spandrel_storage::block::{BlockExport, PagePlace};
 use spandrel_storage::page::{FragmentHead, PageVersion};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::limits::{
-    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, INVENTORY_TRACES, MAX_COPY_REQUESTS, PAGES_PIECE_BYTES,
+    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE, PAGES_PIECE_BYTES,
 };
 use crate::pager::PagerMessage;
 
@@ -56,7 +56,8 @@ struct PartSelection {
 #[derive(Debug, Clone)]
 struct Part {
     bytes: Bytes,
-    next: Option<PagePlace>,
+    /// The rest of the export, without its write.
+    place: BlockExport,
     _credit: Arc<Credit>,
 }
 
@@ -112,12 +113,13 @@ impl CopyServer {
         pager: ActorRef<PagerMessage>,
         cluster: watch::Receiver<Arc<ClusterState>>,
     ) -> Self {
+        let most = shared.background.turns().max(MIN_COPIES_AT_ONCE);
         Self {
             shared,
             shards,
             pager,
             cluster,
-            running: Arc::new(Semaphore::new(MAX_COPY_REQUESTS)),
+            running: Arc::new(Semaphore::new(most)),
             parts: Arc::default(),
         }
     }
@@ -162,9 +164,13 @@ impl CopyServer {
                 if (after, request.offset) == (PagePlace::default(), 0) {
                     self.check_complete(bucket, &keys, request.applied).await?;
                 }
+                let named = keys.iter().map(|key| key.shard);
+                let all = (0..self.shared.storage.router.shards()).map(ShardId);
                 PartSelection {
                     bucket,
-                    shards: keys.iter().map(|key| key.shard).collect(),
+                    shards: named
+                        .chain(all.filter(|_| request.wants_all_shards))
+                        .collect(),
                     traces: None,
                     after,
                     newest,
@@ -261,7 +267,7 @@ impl CopyServer {
             _ => {
                 let (shared, wanted) = (Arc::clone(&self.shared), selection.clone());
                 let export = move || export(&shared, &wanted);
-                self.shared.block(Stage::Copy, export).await?
+                self.shared.in_background(Stage::Copy, export).await?
             }
         };
         let answered = offset.saturating_add(PAGES_PIECE_BYTES as u64);
@@ -304,14 +310,17 @@ fn export(shared: &Shared, selection: &PartSelection) -> Result<Part, String> {
         }
         _ => blocks.export(bucket, &wanted, node, after),
     };
-    let exported = exported.map_err(|error| error.to_string())?;
-    let write = exported.write.map(|write| write.up_to(selection.newest));
+    let mut exported = exported.map_err(|error| error.to_string())?;
+    let write = exported
+        .write
+        .take()
+        .map(|write| write.up_to(selection.newest));
     let write = write.transpose().map_err(|error| error.to_string())?;
     let packed = write.map(|write| write.pack()).transpose();
     let bytes = packed.map_err(|error| error.to_string())?;
     Ok(Part {
         bytes: bytes.unwrap_or_default(),
-        next: exported.next,
+        place: exported,
         _credit: Arc::new(credit),
     })
 }
@@ -324,12 +333,15 @@ fn piece(part: &Part, offset: u64) -> Result<Answer, String> {
         return Err(outside());
     }
     let to = from.saturating_add(PAGES_PIECE_BYTES).min(part.bytes.len());
-    let next = part.next.unwrap_or_default();
+    let next = part.place.next.unwrap_or_default();
     Ok(Answer::Piece(CopyPiece {
         bytes: part.bytes.slice(from..to),
         part_bytes: part.bytes.len() as u64,
-        is_last: part.next.is_none(),
+        is_last: part.place.next.is_none(),
         next_tenant: next.tenant.into(),
         next_page: next.page,
+        block_id: part.place.block_id,
+        pages_read: part.place.pages_read,
+        block_pages: part.place.block_pages,
     }))
 }

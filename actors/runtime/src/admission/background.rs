@@ -117,6 +117,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn kinds_of_work_get_equal_parts() {
         let done = steps(2, Load::Pressed, 3).await;
-        assert!(done.iter().all(|steps| steps.abs_diff(417) <= 5), "{done:?}");
+        assert!(
+            done.iter().all(|steps| steps.abs_diff(417) <= 5),
+            "{done:?}"
+        );
     }
 }

@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
 /// The level of free space. The lower mark is one and a half times the reserve, the upper mark twice the reserve. On a
 /// small disk they exceed the reserve by at most an eighth and a quarter of the remaining space.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +24,7 @@ impl DiskRoom {
     pub fn of(free: u64, total: u64, reserve: u64, before: Self) -> Self {
         let above = total.saturating_sub(reserve);
         let lower = reserve.saturating_add((reserve / 2).min(above / 8));
-        let upper = reserve.saturating_add(reserve.min(above / 4));
+        let upper = upper_mark(total, reserve);
         match free {
             _ if free < reserve / 2 => Self::HalfReserve,
             _ if free < reserve => Self::Reserve,
@@ -44,11 +46,16 @@ impl DiskRoom {
     }
 }
 
+fn upper_mark(total: u64, reserve: u64) -> u64 {
+    reserve.saturating_add(reserve.min(total.saturating_sub(reserve) / 4))
+}
+
 /// The state of this node's disk, for all actors.
 #[derive(Debug, Default)]
 pub struct Watermarks {
     short: AtomicBool,
     refuses: AtomicBool,
+    fill: Mutex<(u64, u64)>,
 }
 
 impl Watermarks {
@@ -56,6 +63,16 @@ impl Watermarks {
         self.short.store(room >= DiskRoom::Short, Ordering::Relaxed);
         self.refuses
             .store(room.refuses(others_can), Ordering::Relaxed);
+    }
+
+    pub fn set_fill(&self, free: u64, total: u64, reserve: u64) {
+        let usable = total.saturating_sub(upper_mark(total, reserve));
+        *self.fill.lock() = (total.saturating_sub(free), usable);
+    }
+
+    /// The bytes in use, and those up to the upper mark; zeros before the first check.
+    pub fn fill(&self) -> (u64, u64) {
+        *self.fill.lock()
     }
 
     /// Whether the node should give its shards away.

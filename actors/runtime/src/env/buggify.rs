@@ -29,10 +29,11 @@ pub enum Site {
     AnswerSlow,
     QuestionRefused,
     LifeRenewed,
+    RunsEarly,
 }
 
 impl Site {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::SmallFrame,
         Self::SmallForward,
         Self::SpansNotTaken,
@@ -53,6 +54,7 @@ impl Site {
         Self::AnswerSlow,
         Self::QuestionRefused,
         Self::LifeRenewed,
+        Self::RunsEarly,
     ];
 
     /// A name without spaces, and the behaviour in one sentence.
@@ -121,6 +123,10 @@ impl Site {
                 "a node refuses its part of a query, as if it had too many queries",
             ),
             Self::LifeRenewed => ("life-renewed", "a node renews its start id early"),
+            Self::RunsEarly => (
+                "runs-early",
+                "small blocks change to runs of locators, as large ones do",
+            ),
         }
     }
 }
@@ -177,7 +183,7 @@ mod tests {
         let sites: BTreeSet<Site> = Site::ALL.into_iter().collect();
         let names: BTreeSet<&str> = Site::ALL.iter().map(|site| site.describe().0).collect();
         assert_eq!([sites.len(), names.len()], [Site::ALL.len(); 2]);
-        assert_eq!(Site::LifeRenewed as usize + 1, Site::ALL.len());
+        assert_eq!(Site::RunsEarly as usize + 1, Site::ALL.len());
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! Progress of comparing and copying older data.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
-/// Stands for no bucket.
-const NONE: u64 = u64::MAX;
+use parking_lot::Mutex;
+use spandrel_model::cluster::Copying;
+use spandrel_model::ids::Bucket;
 
 /// Written by the copier and the comparer, read by the housekeeper and the status page.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CopyProgress {
     /// Buckets that are not compared with other nodes yet.
     pub uncompared: AtomicU64,
@@ -14,20 +16,20 @@ pub struct CopyProgress {
     pub differing: AtomicU64,
     /// Lost blocks with data that no other node has.
     pub lost_for_good: AtomicU64,
-    /// The bucket that is being compared; `u64::MAX`: none.
-    pub bucket_being_compared: AtomicU64,
-    /// The bucket that older data is being copied to; `u64::MAX`: none.
-    pub bucket_being_copied: AtomicU64,
+    pub bucket_being_compared: Mutex<Option<Bucket>>,
+    /// The buckets that older data is being copied to.
+    pub buckets_being_copied: Mutex<BTreeSet<Bucket>>,
+    /// The repair or the move that these copies are a part of.
+    pub copying: Mutex<Option<Copying>>,
 }
 
-impl Default for CopyProgress {
-    fn default() -> Self {
-        Self {
-            uncompared: AtomicU64::new(0),
-            differing: AtomicU64::new(0),
-            lost_for_good: AtomicU64::new(0),
-            bucket_being_compared: AtomicU64::new(NONE),
-            bucket_being_copied: AtomicU64::new(NONE),
-        }
+impl CopyProgress {
+    /// Whether a bucket is being copied or compared. Its block must not be written again meanwhile.
+    pub fn is_busy(&self, bucket: Bucket) -> bool {
+        *self.bucket_being_compared.lock() == Some(bucket) || self.is_being_copied(bucket)
+    }
+
+    pub fn is_being_copied(&self, bucket: Bucket) -> bool {
+        self.buckets_being_copied.lock().contains(&bucket)
     }
 }

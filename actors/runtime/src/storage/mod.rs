@@ -253,7 +253,11 @@ impl Storage {
         };
         let is_here = match record.verdict {
             Verdict::Drop => true,
-            Verdict::Keep => self.is_stored(shard, tenant, trace_id)?,
+            Verdict::Keep => {
+                // Nearly always it is in the bucket of its verdict, which spares asking all older blocks.
+                let is_stored = |oldest| self.is_stored(oldest, (shard, tenant, trace_id));
+                is_stored(record.bucket)? || is_stored(Bucket(0))?
+            }
         };
         let is_fading = self.may_be_trimmed_elsewhere(written_at.max(record.decided_at), now);
         Ok(Some(EarlierVerdict {
@@ -271,14 +275,14 @@ impl Storage {
         now.since(written_at) >= kept / 100 * SHARED_JOURNAL_PERCENT
     }
 
-    /// Whether the blocks hold spans of a trace. Damaged ones do not count; the trace stays kept.
+    /// Whether the blocks from a bucket on hold spans of a trace. Damaged ones do not count; the trace stays kept.
     fn is_stored(
         &self,
-        shard: ShardId,
-        tenant: &TenantId,
-        trace_id: TraceId,
+        oldest: Bucket,
+        (shard, tenant, trace_id): (ShardId, &TenantId, TraceId),
     ) -> Result<bool, Unreadable> {
-        let summary = self.blocks.summary_of(tenant, shard, trace_id);
+        let fragments = self.blocks.fragments_since(oldest, tenant, shard, trace_id);
+        let summary = fragments.and_then(|fragments| self.blocks.newest_summary(&fragments));
         match ignore_damage(trace_id, summary) {
             Ok(summary) => Ok(summary.is_some()),
             Err(error) => Err(Unreadable {

@@ -409,8 +409,8 @@ fn apply_record(
 fn settle_kept(shared: &Shared, state: &mut ShardState) -> Result<(), ReplayError> {
     let shard = state.shard();
     let mut paged = Vec::new();
-    for (tenant, trace_id) in state.kept_keys() {
-        let Some(fragment) = newest_fragment(shared, shard, &tenant, trace_id)? else {
+    for (tenant, trace_id, bucket) in state.kept_keys() {
+        let Some(fragment) = newest_fragment(shared, (shard, &tenant, trace_id), bucket)? else {
             continue;
         };
         paged.push(PagedTrace {

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
-use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_runtime::{Shared, ignore_damage};
 use spandrel_storage::block::BlockError;
@@ -15,6 +15,7 @@ struct Known {
     tenant: TenantId,
     input_lsn: Lsn,
     verdict: Verdict,
+    bucket: Bucket,
     /// Keeps: the trace's records up to this one are in blocks; 0 if none is. Looked up once.
     paged: OnceLock<Lsn>,
 }
@@ -38,6 +39,7 @@ impl<'a> Window<'a> {
             tenant: record.tenant,
             input_lsn: record.input_lsn,
             verdict: record.verdict,
+            bucket: record.bucket,
             paged: OnceLock::new(),
         };
         let verdicts = self.known.entry((shard, record.trace_id)).or_default();
@@ -93,7 +95,7 @@ impl<'a> Window<'a> {
         if let Some(paged) = known.paged.get() {
             return Ok(*paged);
         }
-        let newest = newest_fragment(self.shared, shard, &known.tenant, trace_id)?;
+        let newest = newest_fragment(self.shared, (shard, &known.tenant, trace_id), known.bucket)?;
         Ok(*known.paged.get_or_init(|| newest.unwrap_or_default()))
     }
 }
@@ -102,15 +104,18 @@ impl<'a> Window<'a> {
 /// copied from other nodes cover only what those nodes had. Also `None` if the block is damaged there: the trace is
 /// then written again from the journal.
 ///
+/// A trace is written to the bucket of its verdict, and late spans to that of their arrival. So older blocks are not asked,
+/// except one, for the clock of a later primary.
+///
 /// # Errors
 /// When a block cannot be read, but perhaps the next time.
 pub(super) fn newest_fragment(
     shared: &Shared,
-    shard: ShardId,
-    tenant: &TenantId,
-    trace_id: TraceId,
+    (shard, tenant, trace_id): (ShardId, &TenantId, TraceId),
+    bucket: Bucket,
 ) -> Result<Option<Lsn>, BlockError> {
-    let fragments = shared.storage.blocks.fragments(tenant, shard, trace_id);
+    let (blocks, oldest) = (&shared.storage.blocks, Bucket(bucket.0.saturating_sub(1)));
+    let fragments = blocks.fragments_since(oldest, tenant, shard, trace_id);
     let fragments = ignore_damage(trace_id, fragments)?;
     let written = fragments.iter().map(|location| location.fragment);
     Ok(written.filter(|fragment| !fragment.is_copied()).max())

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use hashbrown::HashSet;
-use redb::ReadableTable;
+use hashbrown::{HashMap, HashSet};
+use redb::{ReadableTable, ReadableTableMetadata};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::varint::put_varint;
@@ -15,14 +15,16 @@ use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::limits::{EXPORT_BYTES, EXPORT_PAGES, SUMMARY_BATCH};
 use crate::block::read::stored_page;
-use crate::block::read::stored_page::{count_spans, page_spans, read_fragments};
-use crate::block::schema::{LOCATOR, Located, PAGES, RESOURCES, TENANTS, locator_key};
+use crate::block::read::stored_page::{
+    count_spans, page_error, page_spans, read_fragments, read_resource,
+};
+use crate::block::schema::{PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
 use crate::block::summaries::{self, Batch};
 use crate::block::write::commit::{BlockWrite, Key, only_fragments};
 use crate::page::{
-    ContextHash, EncodedPage, FragmentHead, KnownDigest, PageBuilder, PageReader, PageVersion,
-    PlacedFragment, StoredContext,
+    ContextHash, Digest, EncodedPage, FragmentHead, KnownDigest, PageBuilder, PageBytes,
+    PageReader, PageVersion, PlacedFragment, StoredContext,
 };
 use crate::wire::{Wire, put_bytes};
 
@@ -44,12 +46,18 @@ pub struct BlockExport {
     pub write: Option<BlockWrite>,
     /// The position for the next part; `None` after the last page.
     pub next: Option<PagePlace>,
+    /// The block that it is from; 0 if there is none.
+    pub block_id: u64,
+    /// Number of the pages that were read for it.
+    pub pages_read: u64,
+    /// Number of all pages of the block.
+    pub block_pages: u64,
 }
 
 /// Selects the fragments to export.
 pub type Wanted<'a> = &'a dyn Fn(&FragmentHead) -> bool;
 
-/// Collects fragments of one tenant, up to a full page.
+/// Collects fragments of one tenant: whole pages, and one that is built from the fragments of others.
 pub(crate) struct ExportBuilder {
     from: NodeId,
     tenant: Option<u16>,
@@ -57,7 +65,12 @@ pub(crate) struct ExportBuilder {
     /// The id of each fragment in it with the hashes of its spans. A fragment gets the same id as a copy of it that has come back
     /// to this node.
     spans: HashSet<(Key, u64), FixedState>,
+    /// The pages that are exported as they are, except for the ids of their fragments.
+    whole: Vec<EncodedPage>,
+    /// The ids of the fragments so far, and whether each is on such a page.
+    fragments: HashMap<Key, bool, FixedState>,
     summaries: Vec<TraceSummary>,
+    pages_read: u64,
 }
 
 impl ExportBuilder {
@@ -67,8 +80,16 @@ impl ExportBuilder {
             tenant: None,
             builder: PageBuilder::new(),
             spans: HashSet::default(),
+            whole: Vec::new(),
+            fragments: HashMap::default(),
             summaries: Vec::new(),
+            pages_read: 0,
         }
+    }
+
+    fn bytes(&self) -> usize {
+        let whole = self.whole.iter().map(|page| page.bytes.len());
+        self.builder.span_bytes() + whole.sum::<usize>()
     }
 
     pub(crate) fn finish(
@@ -77,25 +98,26 @@ impl ExportBuilder {
         bucket: Bucket,
         next: Option<PagePlace>,
     ) -> Result<BlockExport, BlockError> {
-        let Some(tenant) = self.tenant else {
-            return Ok(BlockExport { write: None, next });
-        };
         let page = self.builder.finish()?;
-        let write = BlockWrite {
+        let name = self.tenant.map(|tenant| tenant_name(view, tenant));
+        let write = name.transpose()?.map(|tenant| BlockWrite {
             bucket,
-            tenant: tenant_name(view, tenant)?,
-            pages: page.into_iter().collect(),
+            tenant,
+            pages: self.whole.into_iter().chain(page).collect(),
             summaries: self.summaries,
-        };
+        });
         Ok(BlockExport {
-            write: Some(write),
+            write,
             next,
+            block_id: view.meta()?.block_id,
+            pages_read: self.pages_read,
+            block_pages: view.table(PAGES)?.len()?,
         })
     }
 }
 
 impl BlockStore {
-    /// Reads the next part after position `after`: fragments of one tenant, up to the spans of a full page or
+    /// Reads the next part after position `after`: fragments of one tenant, up to about
     /// [`EXPORT_BYTES`], but at least one page and at most [`EXPORT_PAGES`]. Fragments get the ids of copies from
     /// node `from`. A seal may move fragments to later pages; they are then exported again, and the other node
     /// recognises them.
@@ -122,22 +144,65 @@ impl BlockStore {
             let mut next = None;
             let first = (after.tenant, after.page.saturating_add(1));
             for (row, read) in view.table(PAGES)?.range(first..)?.zip(0..) {
-                let (tenant, page) = row?.0.value();
+                let (key, row) = row?;
+                let ((tenant, page), (_, length, ..)) = (key.value(), row.value());
                 order.check((tenant, page), (tenant, page) >= first)?;
                 let is_full =
                     export.tenant.is_some_and(|current| current != tenant) || read >= EXPORT_PAGES;
-                if is_full
-                    || !self.add_page(&view, &mut export, bucket, (tenant, page), wanted, |_| {
-                        false
-                    })?
-                {
+                let place = (tenant, page);
+                let is_added = !is_full
+                    && export.bytes() < EXPORT_BYTES
+                    && (self.add_whole_page(
+                        &view,
+                        &mut export,
+                        bucket,
+                        (place, length),
+                        wanted,
+                    )? || self
+                        .add_page(&view, &mut export, bucket, place, wanted, |_| false)?);
+                if !is_added {
                     next = Some(last);
                     break;
                 }
                 last = PagePlace { tenant, page };
+                export.pages_read += 1;
             }
             export.finish(&view, bucket, next)
         })
+    }
+
+    /// Adds a page without decoding its spans. Returns false unless all its fragments are wanted and new.
+    fn add_whole_page(
+        &self,
+        view: &View,
+        export: &mut ExportBuilder,
+        bucket: Bucket,
+        ((tenant, page), length): ((u16, u64), u32),
+        wanted: Wanted<'_>,
+    ) -> Result<bool, BlockError> {
+        let source = stored_page(view, tenant, page)?;
+        if count_spans(&source, &|fragment| !wanted(&fragment.head)) != Some(0) {
+            return Ok(false);
+        }
+        let stored = whole_page(view, bucket, (tenant, page), length)?;
+        let Some(copy) = stored.renumbered(|id| id.copied_from(export.from)) else {
+            return Ok(false);
+        };
+        let mut keys = copy.fragments.iter().map(|fragment| fragment.head.key());
+        if keys.any(|key| export.fragments.contains_key(&key)) {
+            return Ok(false);
+        }
+        for (stored, copy) in stored.fragments.iter().zip(&copy.fragments) {
+            let summary = self.summary_of_fragment(view, bucket, tenant, stored)?;
+            export.summaries.extend(summary.map(|summary| TraceSummary {
+                fragment: copy.head.fragment,
+                ..summary
+            }));
+            export.fragments.insert(copy.head.key(), true);
+        }
+        export.tenant = Some(tenant);
+        export.whole.push(copy);
+        Ok(true)
     }
 
     /// Adds the wanted fragments of a page; returns false when they do not fit. Pages and summaries that fail with an
@@ -174,6 +239,9 @@ impl BlockStore {
                 fragment: copy,
                 ..fragment.head
             };
+            if *export.fragments.entry(head.key()).or_insert(false) {
+                continue;
+            }
             // Read before adding the spans: without its summary, search would not find the fragment.
             let summary = match self.summary_of_fragment(view, bucket, tenant, fragment) {
                 Err(error) if skipped(&error) => continue,
@@ -200,14 +268,32 @@ impl BlockStore {
     ) -> Result<Option<TraceSummary>, BlockError> {
         let (shard, trace, lsn) = fragment.head.key();
         let key = locator_key(tenant, shard, trace, lsn);
-        let row = view.table(LOCATOR)?.get(&key)?;
-        let located = row.and_then(|row| Located::decode(row.value()));
+        let located = view.locators()?.get(key)?;
         let located = located.ok_or_else(|| corrupt("locator"))?;
         if located.sequence == 0 {
             return Ok(None);
         }
         self.summary_at(bucket, located.sequence).map(Some)
     }
+}
+
+/// A verified page of this length, with its resources and scopes.
+pub(super) fn whole_page(
+    view: &View,
+    bucket: Bucket,
+    (tenant, page): (u16, u64),
+    length: u32,
+) -> Result<EncodedPage, BlockError> {
+    let (source, failed) = (stored_page(view, tenant, page)?, page_error(bucket, page));
+    let bytes = source.read(0, length as usize).map_err(&failed)?;
+    let mut reader = PageReader::open(&bytes).map_err(&failed)?;
+    reader.verify().map_err(&failed)?;
+    let (resources, mut contexts) = (view.table(RESOURCES)?, Vec::new());
+    for hash in reader.context_hashes().map_err(&failed)? {
+        contexts.push(read_resource(&resources, tenant, hash)?.into());
+    }
+    drop(reader);
+    page_of(bytes, contexts)
 }
 
 pub(crate) fn tenant_name(view: &View, number: u16) -> Result<TenantId, BlockError> {
@@ -230,6 +316,13 @@ impl BlockWrite {
             *page = only_fragments(page, &page.fragments, newest)?;
         }
         Ok(self)
+    }
+
+    /// Derives now what a commit stores beside each page, so that other commits need not wait for that.
+    pub fn prepare(&mut self) {
+        for page in &mut self.pages {
+            page.digest = Digest::of(page).map(Into::into).unwrap_or_default();
+        }
     }
 
     /// The form in which it goes to another node: docs/internals/formats.md, Block.

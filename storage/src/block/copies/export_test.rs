@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, SpanId};
+use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, SpanId, UnixNanos};
 use spandrel_model::otlp::RawContext;
 
-use crate::block::block_test::{open, page, summary, tenant, trace};
+use crate::block::block_test::{fetch, open, page, spans, summary, tenant, trace};
 use crate::block::*;
 use crate::disk::SimulatedDisk;
-use crate::page::FragmentHead;
+use crate::page::{FragmentHead, PageReader};
 
 const BUCKET: Bucket = Bucket(7);
 
@@ -114,6 +114,67 @@ fn fragments_of_selected_shards_are_copied_with_their_summaries() {
         found.iter().map(|found| found.fragment).collect()
     };
     assert_eq!(numbers(&third), numbers(&target));
+}
+
+/// Each page was decoded and encoded again, which took most of the time of a repair.
+#[test]
+fn a_page_whose_fragments_are_all_wanted_only_gets_new_ids() {
+    let (source, target) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
+    let (source, target) = (open(&source, 1), open(&target, 1));
+    let written = [write("a", 0..40), write("a", 40..90)];
+    for write in &written {
+        source.commit(write).unwrap();
+    }
+    let part = source.export(BUCKET, &|_| true, NodeId(5), PagePlace::default());
+    let part = part.unwrap();
+    assert_eq!((part.pages_read, part.block_pages, part.next), (2, 2, None));
+    let copy = BlockWrite::unpack(&part.write.unwrap().pack().unwrap()).unwrap();
+    assert_eq!((copy.pages.len(), copy.summaries.len()), (2, 90));
+    for (page, written) in copy.pages.iter().zip(&written) {
+        assert_eq!(
+            PageReader::open(&page.bytes).unwrap().marks().unwrap(),
+            None
+        );
+        let ids = written.pages[0].fragments.iter();
+        let ids = ids.map(|one| one.head.fragment.copied_from(NodeId(5)).unwrap());
+        assert!(page.fragments.iter().map(|one| one.head.fragment).eq(ids));
+    }
+    target.commit(&copy).unwrap();
+    (0..90).for_each(|number| assert_eq!(fetch(&target, "a", number), spans(number)));
+    // The marks of the target must be found behind the columns.
+    let again = target.export(BUCKET, &|_| true, NodeId(6), PagePlace::default());
+    assert_eq!(again.unwrap().write.unwrap().pages, copy.pages);
+}
+
+/// Every block was asked about every trace of a copy.
+#[test]
+fn a_copy_asks_only_the_blocks_of_its_time_and_those_with_divided_traces() {
+    let (disk, name) = (SimulatedDisk::new(1), tenant("a"));
+    let store = open(&disk, 1);
+    for (bucket, first) in (0..20).zip((0..).step_by(10)) {
+        let write = crate::block::block_test::write(bucket, "a", first..first + 10);
+        store.commit(&write).unwrap();
+    }
+    let divided = ContinuedTrace {
+        shard: ShardId(7),
+        trace_id: trace(175),
+        start: UnixNanos(175_000),
+        probability: 1,
+        is_divided: true,
+        is_reweighed: false,
+    };
+    store.add_continued(Bucket(17), &name, &[divided]).unwrap();
+    drop(store);
+    let store = open(&disk, 2);
+    let traces = [(ShardId(3), trace(43)), (ShardId(7), trace(175))];
+    let times = [0, 1].map(|_| UnixNanos(43_000)..=UnixNanos(43_900));
+    let found = store.fragments_of_copies(&name, &traces, &times).unwrap();
+    let buckets = Vec::from_iter(found.concat().iter().map(|one| one.bucket.0));
+    assert_eq!(buckets, [4, 17]);
+    // A filter is built when its block is first asked.
+    let files = store.newest_first(Bucket(0));
+    let asked = files.iter().filter(|file| file.filter_bytes() > 0);
+    assert_eq!(Vec::from_iter(asked.map(|file| file.bucket.0)), [17, 4]);
 }
 
 #[test]

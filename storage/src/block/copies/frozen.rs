@@ -8,18 +8,18 @@ use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 
-use super::export::{PagePlace, page_of};
+use super::export::{PagePlace, whole_page};
 use super::inventory::{Inventory, Tally, count_pages};
 use crate::block::continued::{ContinuedTrace, continued_in};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::open_files::Purpose;
 use crate::block::read::stored_page;
-use crate::block::read::stored_page::{page_error, read_resource};
-use crate::block::schema::{Meta, PAGES, RESOURCES, TENANTS};
+use crate::block::read::stored_page::page_error;
+use crate::block::schema::{Meta, PAGES, TENANTS};
 use crate::block::store::{BlockInfo, BlockStore};
 use crate::block::write::commit::only_fragments;
-use crate::page::{EncodedPage, PageBytes, PageReader, PlacedFragment};
+use crate::page::{EncodedPage, PageReader, PlacedFragment};
 
 /// The state of a block. It differs after every change of the block's spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -211,22 +211,13 @@ impl FrozenBlock {
                 return Ok(None);
             }
             let length = tenant.pages.get(&page).copied().unwrap_or(0);
-            let source = stored_page(&self.view, tenant.number, page)?;
-            let bytes = source.read(0, length as usize).map_err(&failed)?;
-            let mut reader = PageReader::open(&bytes).map_err(&failed)?;
-            reader.verify().map_err(&failed)?;
-            let resources = self.view.table(RESOURCES)?;
-            let mut contexts = Vec::new();
-            for hash in reader.context_hashes().map_err(&failed)? {
-                contexts.push(read_resource(&resources, tenant.number, hash)?.into());
-            }
-            let marks = reader.marks().map_err(&failed)?;
-            let whole = page_of(bytes.clone(), contexts)?;
+            let whole = whole_page(&self.view, self.bucket, (tenant.number, page), length)?;
             if wanted.len() == whole.fragments.len() {
                 return Ok(Some(whole));
             }
             let mut part = only_fragments(&whole, &wanted, whole.version())?;
-            if let Some(marks) = marks {
+            let marks = PageReader::open(&whole.bytes).and_then(|mut reader| reader.marks());
+            if let Some(marks) = marks.map_err(&failed)? {
                 let keys = whole.fragments.iter().map(|fragment| fragment.head.key());
                 let marks: BTreeMap<_, _> = keys.zip(marks).collect();
                 let marked =

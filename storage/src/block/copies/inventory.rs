@@ -9,21 +9,20 @@
 //! with each commit: that would need the other spans of every trace, and would not find rot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
-use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::export::{BlockExport, ExportBuilder, PagePlace, tenant_name};
-use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
+use crate::block::error::{BlockError, KeyOrder, panic_as_damage};
 use crate::block::file::View;
 use crate::block::limits::{EXPORT_PAGES, INVENTORY_SLICES};
+use crate::block::locators::{self, Changes};
 use crate::block::open_files::Purpose;
+use crate::block::read::stored_page;
 use crate::block::read::stored_page::{page_error, read_resource, remove_chunks};
-use crate::block::read::{fragments_of, stored_page};
-use crate::block::schema::{
-    BOUNDS, CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, split_locator_key,
-};
+use crate::block::schema::{BOUNDS, CHUNKS, PAGES, RESOURCES, locator_key};
 use crate::block::store::BlockStore;
 use crate::block::write::commit;
 use crate::page::{CorruptPage, FragmentHead, PageError, PageReader, PlacedFragment};
@@ -149,21 +148,18 @@ impl BlockStore {
             let first = locator_key(tenant, slice.shard, trace, fragment);
             let end = TraceId([u8::MAX; 16]);
             let last = locator_key(tenant, slice.shard, end, Lsn(u64::MAX));
-            let (mut traces, mut order): (Vec<TraceId>, _) =
-                (Vec::new(), KeyOrder::of_table("locator"));
-            for row in view.table(LOCATOR)?.range::<&[u8; 28]>(&first..=&last)? {
-                let key = *row?.0.value();
-                order.check(key, (first..=last).contains(&key))?;
-                let (_, _, trace, _) = split_locator_key(&key).ok_or_else(|| corrupt("locator"))?;
+            let mut traces: Vec<TraceId> = Vec::new();
+            view.locators()?.visit(&(first..=last), &mut |key, _| {
+                let (_, _, trace, _) = locators::split(key)?;
                 let is_known = traces.last() == Some(&trace) || after == Some(trace);
-                if is_known || Slice::number_of(trace) != slice.number {
-                    continue;
+                if !is_known && Slice::number_of(trace) == slice.number {
+                    if traces.len() == most {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                    traces.push(trace);
                 }
-                if traces.len() == most {
-                    break;
-                }
-                traces.push(trace);
-            }
+                Ok(ControlFlow::Continue(()))
+            })?;
             let keys: Vec<_> = traces.iter().map(|trace| (slice.shard, *trace)).collect();
             let tallies = count_traces(&view, bucket, tenant, &keys, None)?;
             Ok(traces.into_iter().zip(tallies).collect())
@@ -223,14 +219,13 @@ impl BlockStore {
                     return Ok(false);
                 }
             }
-            drop(view);
             let transaction = commit::begin(&database)?;
+            let removed = named.into_iter().map(|(tenant, shard, trace, fragment)| {
+                (locator_key(tenant, shard, trace, fragment), None)
+            });
+            self.change_locators(view, &transaction, &Changes::from_iter(removed))?;
             let mut meta = commit::get_meta(&transaction)?;
             {
-                let mut locator = transaction.open_table(LOCATOR)?;
-                for (tenant, shard, trace, fragment) in named {
-                    locator.remove(&locator_key(tenant, shard, trace, fragment))?;
-                }
                 let mut chunks = transaction.open_table(CHUNKS)?;
                 remove_chunks(&mut chunks, (tenant, page))?;
                 transaction.open_table(BOUNDS)?.remove((tenant, page))?;
@@ -253,7 +248,7 @@ impl BlockStore {
         key: (u16, ShardId, TraceId),
         page: u64,
     ) -> Result<bool, BlockError> {
-        let fragments = fragments_of(view, key)?.into_iter();
+        let fragments = view.locators()?.of_trace(key)?.into_iter();
         let with_summary = fragments.filter(|(_, located)| located.sequence > 0);
         let Some((_, newest)) = with_summary.max_by_key(|(fragment, _)| fragment.age()) else {
             return Ok(false);
@@ -293,7 +288,7 @@ impl BlockStore {
             };
             let mut pages = BTreeSet::new();
             for &trace in traces {
-                let located = fragments_of(&view, (tenant, shard, trace))?;
+                let located = view.locators()?.of_trace((tenant, shard, trace))?;
                 pages.extend(located.into_iter().map(|(_, located)| located.page));
             }
             let wanted =
@@ -389,7 +384,7 @@ fn count_page(
     let (mut counted, mut fragmented) = (Vec::new(), Vec::new());
     for (fragment, hashes) in fragments.iter().zip(hashes) {
         let (shard, trace, number) = fragment.head.key();
-        let located = fragments_of(view, (place.tenant, shard, trace))?;
+        let located = view.locators()?.of_trace((place.tenant, shard, trace))?;
         if located.first().is_none_or(|(first, _)| *first != number) {
             continue;
         }
@@ -415,7 +410,11 @@ fn count_traces_of_damaged_pages(
     let mut last = None;
     for (tenant, shard, trace, fragment) in fragments_on(view, &inventory.damaged)? {
         let key = (tenant, shard, trace);
-        let first = fragments_of(view, key)?.first().map(|(first, _)| *first);
+        let first = view
+            .locators()?
+            .of_trace(key)?
+            .first()
+            .map(|(first, _)| *first);
         if last.replace(key) == Some(key) || first != Some(fragment) {
             continue;
         }
@@ -440,18 +439,14 @@ fn fragments_on(
     places: &BTreeSet<PagePlace>,
 ) -> Result<Vec<(u16, ShardId, TraceId, Lsn)>, BlockError> {
     let mut found = Vec::new();
-    for row in view.table(LOCATOR)?.iter()? {
-        let (key, row) = row?;
-        let key = split_locator_key(key.value()).ok_or_else(|| corrupt("locator"))?;
-        let located = Located::decode(row.value()).ok_or_else(|| corrupt("locator"))?;
-        let place = PagePlace {
-            tenant: key.0,
-            page: located.page,
-        };
-        if places.contains(&place) {
-            found.push(key);
-        }
-    }
+    view.locators()?
+        .visit_all(|(tenant, shard, trace), fragment, located| {
+            let page = locators::decode(located)?.page;
+            if places.contains(&PagePlace { tenant, page }) {
+                found.push((tenant, shard, trace, fragment));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
     Ok(found)
 }
 
@@ -466,7 +461,7 @@ fn count_traces(
 ) -> Result<Vec<Tally>, BlockError> {
     let mut pages: BTreeMap<u64, BTreeMap<FragmentKey, usize>> = BTreeMap::new();
     for (at, &(shard, trace)) in traces.iter().enumerate() {
-        for (number, located) in fragments_of(view, (tenant, shard, trace))? {
+        for (number, located) in view.locators()?.of_trace((tenant, shard, trace))? {
             if Some(located.page) != except {
                 let on_page = pages.entry(located.page).or_default();
                 on_page.insert((shard, trace, number), at);

@@ -3,14 +3,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use redb::ReadableTableMetadata;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 
-use super::{FragmentLocation, check_around, fragments_in};
+use super::FragmentLocation;
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::{BlockFile, Residency};
-use crate::block::limits::LEAF_LOCATORS;
-use crate::block::schema::{LOCATOR, Meta};
+use crate::block::schema::Meta;
 use crate::block::store::BlockStore;
 
 impl BlockStore {
@@ -29,6 +27,13 @@ impl BlockStore {
                 (file, Residency::ReadRow)
             }
         })
+    }
+
+    /// Bytes that the filters of all readable blocks would take in memory. May wait for a filter that is being loaded.
+    #[must_use]
+    pub fn all_filter_bytes(&self) -> usize {
+        let files = self.newest_first(Bucket(0));
+        files.iter().map(|file| file.filter_bytes()).sum()
     }
 
     /// The traces that the filters of the blocks with these buckets do not rule out. A filter that cannot be read rules
@@ -65,16 +70,49 @@ impl BlockStore {
         traces: &[(ShardId, TraceId)],
         starts: &RangeInclusive<UnixNanos>,
     ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        self.locate(oldest, tenant, traces, &|file| {
+            let is_asked = overlaps(&file.meta(), starts);
+            Vec::from_iter((0..traces.len()).take_while(|_| is_asked))
+        })
+    }
+
+    /// The fragments of each trace whose summary in another node's block lacks no earlier spans. `times` are the start and
+    /// the end that each summary states. Only a block with such starts can have that trace, or one with a divided trace.
+    ///
+    /// # Errors
+    /// As [`Self::fragments_of_all`].
+    pub fn fragments_of_copies(
+        &self,
+        tenant: &TenantId,
+        traces: &[(ShardId, TraceId)],
+        times: &[RangeInclusive<UnixNanos>],
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        self.locate(Bucket(0), tenant, traces, &|file| {
+            let (meta, has_divided) = (file.meta(), self.may_have_divided(file));
+            let asked = times.iter().enumerate();
+            let asked = asked.filter(|(_, times)| has_divided || overlaps(&meta, times));
+            asked.map(|(number, _)| number).collect()
+        })
+    }
+
+    /// The fragments of each trace in the blocks from bucket `oldest` on. `asked` returns the indexes of the traces
+    /// that a block may have.
+    pub(super) fn locate(
+        &self,
+        oldest: Bucket,
+        tenant: &TenantId,
+        traces: &[(ShardId, TraceId)],
+        asked: &dyn Fn(&BlockFile) -> Vec<usize>,
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
         panic_as_damage(|| {
             let mut found = vec![Vec::new(); traces.len()];
             for (file, residency) in self.with_residency(oldest) {
-                if !overlaps(&file.meta(), starts) {
-                    continue;
-                }
                 let mut possible = Vec::new();
-                for (trace, found) in traces.iter().zip(&mut found) {
-                    if file.may_hold(&self.open, tenant, trace.1, residency)? {
-                        possible.push((*trace, found));
+                for at in asked(&file) {
+                    if let Some(trace) = traces.get(at)
+                        && file.may_hold(&self.open, tenant, trace.1, residency)?
+                    {
+                        possible.push((*trace, at));
                     }
                 }
                 if possible.is_empty() {
@@ -84,19 +122,13 @@ impl BlockStore {
                 let Some(number) = view.tenant(tenant)? else {
                     continue;
                 };
-                let locator = view.table(LOCATOR)?;
-                // One walk over the table may be shorter than a walk over a leaf on each side of each trace.
-                let all_rows = usize::try_from(locator.len()?).unwrap_or(usize::MAX);
-                let is_walked = all_rows <= possible.len() * 2 * LEAF_LOCATORS;
-                if is_walked {
-                    check_around(&locator, (0, ShardId(0), TraceId([0; 16])), all_rows)?;
-                }
-                for (trace, found) in possible {
-                    let key = (number, trace.0, trace.1);
-                    let located = fragments_in(&locator, key)?.into_iter();
-                    check_around(&locator, key, if is_walked { 0 } else { LEAF_LOCATORS })?;
-                    let place = (file.bucket, tenant);
-                    found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
+                let keys = possible.iter().map(|(trace, _)| (number, trace.0, trace.1));
+                let located = view.locators()?.of_traces(&Vec::from_iter(keys))?;
+                for ((trace, at), located) in possible.into_iter().zip(located) {
+                    let new = |one| FragmentLocation::new((file.bucket, tenant), trace, one);
+                    if let Some(found) = found.get_mut(at) {
+                        found.extend(located.into_iter().map(new));
+                    }
                 }
             }
             Ok(found)

@@ -15,20 +15,15 @@ pub(crate) mod snapshot;
 pub(crate) mod stored_page;
 pub(crate) mod usage;
 
-use redb::ReadableTableMetadata;
-use redb::{AccessGuard, StorageError};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawValue, visit_context_scopes};
 use spandrel_model::query::Scope;
 use stored_page::StoredPage;
 
 use super::digests::visit_listed_keys;
-use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
+use super::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use super::file::View;
-use super::limits::LEAF_LOCATORS;
-use super::schema::{
-    CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, resource_key, split_locator_key,
-};
+use super::schema::{CHUNKS, Located, PAGES, RESOURCES, locator_key, resource_key};
 use super::store::BlockStore;
 use crate::page::{ContextHash, FragmentHead, PageReader, PlacedFragment, read_context};
 
@@ -114,19 +109,8 @@ impl BlockStore {
         shard: ShardId,
         trace: TraceId,
     ) -> Result<Vec<FragmentLocation>, BlockError> {
-        panic_as_damage(|| {
-            let mut found = Vec::new();
-            for (file, residency) in self.with_residency(oldest) {
-                if !file.may_hold(&self.open, tenant, trace, residency)? {
-                    continue;
-                }
-                let view = file.view(&self.open)?;
-                let located = locate(&view, tenant, shard, trace)?.into_iter();
-                let place = (file.bucket, tenant);
-                found.extend(located.map(|one| FragmentLocation::new(place, (shard, trace), one)));
-            }
-            Ok(found)
-        })
+        let found = self.locate(oldest, tenant, &[(shard, trace)], &|_| vec![0])?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     /// Visits the attribute keys of a tenant in a block, with their scopes, in any order and possibly repeated. Only pages
@@ -215,8 +199,7 @@ pub(crate) fn current_location(
     let mut current_location = location.clone();
     if view.table(PAGES)?.get((tenant, location.page))?.is_none() {
         let key = locator_key(tenant, location.shard, location.trace_id, location.fragment);
-        let row = view.table(LOCATOR)?.get(&key)?;
-        let located = row.and_then(|row| Located::decode(row.value()));
+        let located = view.locators()?.get(key)?;
         let located = located.ok_or_else(|| corrupt("locator"))?;
         current_location.page = located.page;
         current_location.first_row = located.first_row;
@@ -249,64 +232,4 @@ pub(crate) fn stored_page(
         cache: None,
         last: None.into(),
     })
-}
-
-fn locate(
-    view: &View,
-    tenant: &TenantId,
-    shard: ShardId,
-    trace: TraceId,
-) -> Result<Vec<(Lsn, Located)>, BlockError> {
-    let Some(tenant) = view.tenant(tenant)? else {
-        return Ok(Vec::new());
-    };
-    let (locator, trace) = (view.table(LOCATOR)?, (tenant, shard, trace));
-    let found = fragments_in(&locator, trace)?;
-    check_around(&locator, trace, LEAF_LOCATORS)?;
-    Ok(found)
-}
-
-type Locators = redb::ReadOnlyTable<&'static [u8; 28], &'static [u8]>;
-
-/// Checks that redb found the right place for the locators of a trace, so that missing ones are really missing. It reads more
-/// than `rows` rows on each side.
-fn check_around(
-    locator: &Locators,
-    (tenant, shard, trace): (u16, ShardId, TraceId),
-    rows: usize,
-) -> Result<(), BlockError> {
-    let key = locator_key(tenant, shard, trace, Lsn(0));
-    let key_of = |row: Result<(AccessGuard<'_, &[u8; 28]>, _), StorageError>| {
-        row.map(|(key, _): (_, AccessGuard<'_, &[u8]>)| *key.value())
-    };
-    let before = locator.range::<&[u8; 28]>(..&key)?.rev().map(key_of);
-    let behind = locator.range::<&[u8; 28]>(&key..)?.map(key_of);
-    check_place("locator", &key, (before, behind), (rows, locator.len()?))
-}
-
-/// The fragments of a trace, in order. `tenant` is the number of the tenant in the block.
-pub(crate) fn fragments_of(
-    view: &View,
-    trace: (u16, ShardId, TraceId),
-) -> Result<Vec<(Lsn, Located)>, BlockError> {
-    fragments_in(&view.table(LOCATOR)?, trace)
-}
-
-/// [`fragments_of`] for a caller with many traces: opening the table takes as long as a lookup.
-fn fragments_in(
-    locator: &Locators,
-    (tenant, shard, trace): (u16, ShardId, TraceId),
-) -> Result<Vec<(Lsn, Located)>, BlockError> {
-    let first = locator_key(tenant, shard, trace, Lsn(0));
-    let last = locator_key(tenant, shard, trace, Lsn(u64::MAX));
-    let (mut found, mut order) = (Vec::new(), KeyOrder::of_table("locator"));
-    for row in locator.range::<&[u8; 28]>(&first..=&last)? {
-        let (key, located) = row?;
-        let key = *key.value();
-        order.check(key, (first..=last).contains(&key))?;
-        let (_, _, _, fragment) = split_locator_key(&key).ok_or_else(|| corrupt("locator"))?;
-        let located = Located::decode(located.value()).ok_or_else(|| corrupt("locator"))?;
-        found.push((fragment, located));
-    }
-    Ok(found)
 }

@@ -1,24 +1,24 @@
 //! The blocks of a tenant as they were at one time, for scans that must meet each span once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, RangeInclusive};
+use std::ops::{ControlFlow, Deref, RangeInclusive};
 use std::sync::Arc;
 
-use redb::{ReadableTable, ReadableTableMetadata};
+use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 
 use super::locations::overlaps;
 use super::matching::block_contexts;
 use super::stored_page::page_error;
-use super::{FragmentLocation, fragments_of, stored_page};
+use super::{FragmentLocation, stored_page};
 use crate::block::digests::retain_within_bounds;
 use crate::block::digests::sums::{StoredSums, SumsTable};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::limits::LEAF_LOCATORS;
 use crate::block::open_files::Purpose;
-use crate::block::schema::{LOCATOR, Meta, PAGES, SUMS, split_locator_key};
+use crate::block::schema::{Meta, PAGES, SUMS};
 use crate::block::store::BlockStore;
 use crate::page::{Contexts, PageError, PageReader, PageSums, PlacedFragment};
 use crate::values::FoundPages;
@@ -210,7 +210,7 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
                 }
                 for id in possible {
                     let (open, tenant) = self.block(bucket)?;
-                    let located = fragments_of(&open.view, (tenant, traces[&id], id))?;
+                    let located = open.view.locators()?.of_trace((tenant, traces[&id], id))?;
                     pages.extend(located.into_iter().map(|(_, one)| (bucket, one.page)));
                 }
             }
@@ -232,7 +232,7 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
             for (bucket, block) in &self.blocks {
                 if overlaps(&block.meta, starts) {
                     let (open, tenant) = self.block(*bucket)?;
-                    let located = fragments_of(&open.view, (tenant, trace.0, trace.1))?;
+                    let located = open.view.locators()?.of_trace((tenant, trace.0, trace.1))?;
                     let new = |one| FragmentLocation::new((*bucket, &self.tenant), trace, one);
                     found.extend(located.into_iter().map(new));
                 }
@@ -260,31 +260,27 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
     ) -> Result<Option<Vec<(ShardId, TraceId)>>, BlockError> {
         panic_as_damage(|| {
             let (block, tenant) = self.block(bucket)?;
-            let locator = block.view.table(LOCATOR)?;
-            // A lookup walks over a leaf on each side.
-            if lookups.saturating_mul(2 * LEAF_LOCATORS as u64) < locator.len()? {
+            let locators = block.view.locators()?;
+            // A lookup takes as long as a walk over two leaves.
+            if lookups.saturating_mul(2 * LEAF_LOCATORS as u64) < locators.count()? {
                 return Ok(None);
             }
-            let (mut found, mut order) = (Vec::new(), KeyOrder::of_table("locator"));
-            let (mut rows, mut before) = (0, None);
-            for row in locator.iter()? {
-                let key = split_locator_key(row?.0.value()).ok_or_else(|| corrupt("locator"))?;
-                order.check(key, true)?;
-                rows += 1;
-                let trace = (key.1, key.2);
-                if key.0 == tenant
+            let (mut found, mut before) = (Vec::new(), None);
+            locators.visit_all(|(owner, shard, trace), _, _| {
+                let trace = (shard, trace);
+                if owner == tenant
                     && before.replace(trace) == Some(trace)
                     && found.last() != Some(&trace)
                 {
-                    if found.len() == most {
-                        return Ok(None);
-                    }
                     found.push(trace);
                 }
-            }
-            (rows == locator.len()?)
-                .then_some(Some(found))
-                .ok_or_else(|| corrupt("locator"))
+                Ok(if found.len() > most {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                })
+            })?;
+            Ok((found.len() <= most).then_some(found))
         })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use redb::{Durability, ReadableTable, Table, WriteTransaction};
+use redb::{Durability, ReadableTable, WriteTransaction};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
@@ -13,6 +13,7 @@ use crate::block::digests::put_digest;
 use crate::block::digests::sums::remove_sums;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
+use crate::block::locators::{Changes, Locators};
 use crate::block::open_files::Opened;
 use crate::block::schema::{
     CHUNKS, FILTER, LOCATOR, Located, META, META_KEY, Meta, PAGES, RESOURCES, SUMMARIES, TENANTS,
@@ -112,8 +113,10 @@ fn tenant_number(transaction: &WriteTransaction, tenant: &TenantId) -> Result<u1
 }
 
 /// The fragments of a write that the block may already have.
-#[derive(Clone, Copy)]
 pub(crate) struct Present<'a> {
+    pub(crate) locators: &'a Locators,
+    /// The locators of the pages that the write has added so far.
+    pub(crate) added: Changes,
     /// The traces that may already have fragments in the block.
     pub(crate) traces: &'a BTreeSet<TraceId>,
     /// Unreadable pages: their fragments count as missing.
@@ -121,33 +124,33 @@ pub(crate) struct Present<'a> {
 }
 
 impl Present<'_> {
-    fn has(
-        &self,
-        locator: &impl ReadableTable<&'static [u8; 28], &'static [u8]>,
-        tenant: u16,
-        (shard, trace, fragment): Key,
-    ) -> Result<bool, BlockError> {
+    /// A fragment whose locator is damaged counts as missing too: storing it twice is better than losing it.
+    fn has(&self, tenant: u16, (shard, trace, fragment): Key) -> Result<bool, BlockError> {
         if !self.traces.contains(&trace) {
             return Ok(false);
         }
-        let row = locator.get(&locator_key(tenant, shard, trace, fragment))?;
-        let Some(row) = row else { return Ok(false) };
-        let located = Located::decode(row.value());
-        Ok(located.is_none_or(|located| !self.unreadable.contains(&located.page)))
+        let key = locator_key(tenant, shard, trace, fragment);
+        if self.added.contains_key(&key) {
+            return Ok(true);
+        }
+        match self.locators.get(key) {
+            Err(error) if error.is_damage() => Ok(false),
+            located => Ok(located?.is_some_and(|it| !self.unreadable.contains(&it.page))),
+        }
     }
 }
 
-/// Writes everything that is not `present` in an open transaction. Returns the new counters and the traces of the new
-/// fragments; `None` when there was nothing new.
+/// Writes everything that is not `present` in an open transaction, except the locators. Returns the new counters and the
+/// traces of the new fragments; `None` when there was nothing new.
 pub(crate) fn apply(
     transaction: &WriteTransaction,
     write: &BlockWrite,
-    present: Present<'_>,
+    present: &mut Present<'_>,
     marks: &Marks,
 ) -> Result<Option<(Meta, Vec<TraceId>)>, BlockError> {
     let mut meta = get_meta(transaction)?;
     let tenant = tenant_number(transaction, &write.tenant)?;
-    let new_summaries = new_summaries(transaction, tenant, &write.summaries, present)?;
+    let new_summaries = new_summaries(tenant, &write.summaries, present)?;
     let sequences: BTreeMap<Key, u64> = new_summaries
         .iter()
         .zip(meta.last_sequence + 1..)
@@ -160,7 +163,7 @@ pub(crate) fn apply(
         .collect();
     let mut traces = Vec::new();
     for page in &write.pages {
-        let new_fragments = new_fragments(transaction, tenant, page, present)?;
+        let new_fragments = new_fragments(tenant, page, present)?;
         let stripped;
         let page = match new_fragments.len() {
             0 => continue,
@@ -177,13 +180,8 @@ pub(crate) fn apply(
         let marked = marks.add_to(page)?;
         put_page(transaction, tenant, meta.last_page, &marked, latest_start)?;
         let sequence_of = |key: &Key| sequences.get(key).copied().unwrap_or(0);
-        put_locators(
-            transaction,
-            tenant,
-            meta.last_page,
-            &page.fragments,
-            &sequence_of,
-        )?;
+        let place = (tenant, meta.last_page);
+        add_locators(&mut present.added, place, &page.fragments, &sequence_of);
         traces.extend(page.fragments.iter().map(|fragment| fragment.head.trace_id));
     }
     if traces.is_empty() && new_summaries.is_empty() {
@@ -207,33 +205,31 @@ pub(crate) fn apply(
     Ok(Some((meta, traces)))
 }
 
-/// Stores new summaries for fragments that the block already has. Returns the new counters.
+/// Stores new summaries for fragments that the block already has. Returns the new counters, and the locators that must
+/// change with them.
 pub(crate) fn replace_summaries(
     transaction: &WriteTransaction,
+    locators: &Locators,
     tenant: &TenantId,
     restated: &[TraceSummary],
-) -> Result<Meta, BlockError> {
+) -> Result<(Meta, Changes), BlockError> {
     let mut meta = get_meta(transaction)?;
     let number = tenant_number(transaction, tenant)?;
-    {
-        let mut locator = transaction.open_table(LOCATOR)?;
-        for (summary, sequence) in restated.iter().zip(meta.last_sequence + 1..) {
-            let key = locator_key(number, summary.shard, summary.trace_id, summary.fragment);
-            let row = locator.get(&key)?;
-            let located = row.and_then(|row| Located::decode(row.value()));
-            let located = located.ok_or_else(|| corrupt("locator"))?;
-            let moved = Located {
-                sequence,
-                ..located
-            };
-            locator.insert(&key, moved.encode().as_slice())?;
-            meta.cover(summary.start, summary.start);
-        }
+    let mut changes = Changes::new();
+    for (summary, sequence) in restated.iter().zip(meta.last_sequence + 1..) {
+        let key = locator_key(number, summary.shard, summary.trace_id, summary.fragment);
+        let located = locators.get(key)?.ok_or_else(|| corrupt("locator"))?;
+        let moved = Located {
+            sequence,
+            ..located
+        };
+        changes.insert(key, Some(moved));
+        meta.cover(summary.start, summary.start);
     }
     let summaries: Vec<&TraceSummary> = restated.iter().collect();
     put_summaries(transaction, tenant, &summaries, &mut meta)?;
     put_meta(transaction, &meta)?;
-    Ok(meta)
+    Ok((meta, changes))
 }
 
 fn put_summaries(
@@ -268,16 +264,14 @@ fn latest_start(page: &EncodedPage, summaries: &[&TraceSummary]) -> UnixNanos {
 
 /// The summaries of fragments that the block does not have yet.
 fn new_summaries<'a>(
-    transaction: &WriteTransaction,
     tenant: u16,
     summaries: &'a [TraceSummary],
-    present: Present<'_>,
+    present: &Present<'_>,
 ) -> Result<Vec<&'a TraceSummary>, BlockError> {
-    let locator = transaction.open_table(LOCATOR)?;
     let mut new = Vec::with_capacity(summaries.len());
     for summary in summaries {
         let key = (summary.shard, summary.trace_id, summary.fragment);
-        if !present.has(&locator, tenant, key)? {
+        if !present.has(tenant, key)? {
             new.push(summary);
         }
     }
@@ -285,15 +279,13 @@ fn new_summaries<'a>(
 }
 
 fn new_fragments(
-    transaction: &WriteTransaction,
     tenant: u16,
     page: &EncodedPage,
-    present: Present<'_>,
+    present: &Present<'_>,
 ) -> Result<Vec<PlacedFragment>, BlockError> {
-    let locator = transaction.open_table(LOCATOR)?;
     let mut new_fragments = Vec::with_capacity(page.fragments.len());
     for fragment in &page.fragments {
-        if !present.has(&locator, tenant, fragment.head.key())? {
+        if !present.has(tenant, fragment.head.key())? {
             new_fragments.push(*fragment);
         }
     }
@@ -368,25 +360,21 @@ pub(crate) fn put_page(
     Ok(())
 }
 
-/// Writes the locators of fragments that are stored in a page.
-pub(crate) fn put_locators(
-    transaction: &WriteTransaction,
-    tenant: u16,
-    page_id: u64,
+/// Notes the locators of fragments that are stored in a page.
+pub(crate) fn add_locators(
+    changes: &mut Changes,
+    (tenant, page): (u16, u64),
     fragments: &[PlacedFragment],
     sequence_of: &dyn Fn(&Key) -> u64,
-) -> Result<(), BlockError> {
-    let mut locator: Table<'_, &[u8; 28], &[u8]> = transaction.open_table(LOCATOR)?;
+) {
     for fragment in fragments {
         let (shard, trace, lsn) = fragment.head.key();
         let located = Located {
-            page: page_id,
+            page,
             first_row: fragment.first_row,
             rows: fragment.rows,
             sequence: sequence_of(&(shard, trace, lsn)),
         };
-        let key = locator_key(tenant, shard, trace, lsn);
-        locator.insert(&key, located.encode().as_slice())?;
+        changes.insert(locator_key(tenant, shard, trace, lsn), Some(located));
     }
-    Ok(())
 }

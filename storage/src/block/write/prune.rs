@@ -13,8 +13,7 @@ use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
 use crate::block::open_files::Purpose;
 use crate::block::schema::{
-    BOUNDS, CHUNKS, FILTER, KEYS, LOCATOR, Meta, PAGES, RESOURCES, SUMMARIES, SUMS, TENANTS,
-    split_locator_key,
+    BOUNDS, CHUNKS, FILTER, KEYS, Meta, PAGES, RESOURCES, SUMMARIES, SUMS, TENANTS,
 };
 use crate::block::store::BlockStore;
 
@@ -108,9 +107,7 @@ fn copy_without(
     }
     copy(view, &transaction, CHUNKS, |(tenant, _, _)| stays(tenant))?;
     copy(view, &transaction, RESOURCES, |key| of_key(key))?;
-    copy(view, &transaction, LOCATOR, |key| {
-        split_locator_key(key).is_none_or(|(tenant, ..)| stays(tenant))
-    })?;
+    view.locators()?.copy(&transaction, &stays)?;
     copy(view, &transaction, SUMMARIES, |_| true)?;
     until_damage(|| copy(view, &transaction, CONTINUED, |_| true))?;
     copy(view, &transaction, FILTER, |_| true)?;

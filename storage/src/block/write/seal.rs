@@ -9,15 +9,15 @@ use super::commit::{self, Key};
 use super::marks::Marks;
 use crate::block::digests::sums::remove_sums;
 use crate::block::error::{BlockError, KeyOrder, panic_as_damage};
-use crate::block::file::{BlockFile, exact_filter};
+use crate::block::file::{BlockFile, View, exact_filter};
 use crate::block::filter::encode_row;
+use crate::block::limits::SEAL_STEP_PAGES;
+use crate::block::locators::{Changes, Locators};
 use crate::block::open_files::Purpose;
 use crate::block::read::stored_page::{
     ReadFragment, StoredPage, page_spans, read_fragments, remove_chunks,
 };
-use crate::block::schema::{
-    BOUNDS, CHUNKS, FILTER, LOCATOR, Located, Meta, PAGES, RESOURCES, TENANTS, locator_key,
-};
+use crate::block::schema::{BOUNDS, CHUNKS, FILTER, Meta, PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
 use crate::page::{EncodedPage, PageBuilder};
 
@@ -25,7 +25,7 @@ use crate::page::{EncodedPage, PageBuilder};
 const SMALL_PART: u32 = 2;
 
 impl BlockStore {
-    /// Merges the small pages of each tenant into full ones (one transaction per tenant), stores the filter and
+    /// Merges the small pages of each tenant into full ones, stores the filter and
     /// closes the file. Corrupt pages are left unchanged. When other parts of the file are damaged, it is sealed
     /// without rewriting it and without a filter; when it cannot be written, the next commit starts a new file. A
     /// later commit unseals the block; then seal it again.
@@ -65,25 +65,35 @@ impl BlockStore {
             tenants.push(row?.1.value());
         }
         for tenant in tenants {
-            let transaction = commit::begin(&database)?;
-            let mut meta = commit::get_meta(&transaction)?;
-            let merged = merge_pages(
-                &transaction,
+            let small = small_pages(
+                &file.view(&self.open)?,
                 tenant,
                 self.options.full_page_spans,
-                &mut meta,
             )?;
-            if merged == 0 {
-                transaction.abort()?;
-                continue;
+            // The changes of the locators are in memory until the commit.
+            for groups in small.chunks(SEAL_STEP_PAGES) {
+                let transaction = commit::begin(&database)?;
+                let view = file.view(&self.open)?;
+                let mut merger = Merger {
+                    transaction: &transaction,
+                    locators: view.locators()?,
+                    tenant,
+                    builder: PageBuilder::new(),
+                    meta: commit::get_meta(&transaction)?,
+                    moved: Changes::new(),
+                };
+                groups.iter().try_for_each(|pages| merger.merge(pages))?;
+                let Merger { meta, moved, .. } = merger;
+                self.change_locators(view, &transaction, &moved)?;
+                commit::put_meta(&transaction, &meta)?;
+                transaction.commit()?;
+                file.set_meta(meta);
             }
-            commit::put_meta(&transaction, &meta)?;
-            transaction.commit()?;
-            file.set_meta(meta);
         }
         self.seal_with(file, |transaction, meta| {
-            meta.filter_rows = store_filter(transaction, meta.block_id)?;
-            Ok(())
+            let view = file.view(&self.open)?;
+            meta.filter_rows = store_filter(&view, transaction, meta.block_id)?;
+            view.locators()?.settle(transaction)
         })
     }
 
@@ -107,11 +117,12 @@ impl BlockStore {
     }
 }
 
-fn store_filter(transaction: &WriteTransaction, block_id: u64) -> Result<u64, BlockError> {
-    let filter = exact_filter(
-        &transaction.open_table(TENANTS)?,
-        &transaction.open_table(LOCATOR)?,
-    )?;
+fn store_filter(
+    view: &View,
+    transaction: &WriteTransaction,
+    block_id: u64,
+) -> Result<u64, BlockError> {
+    let filter = exact_filter(view)?;
     let mut rows = transaction.open_table(FILTER)?;
     rows.retain(|_, _| false)?;
     let mut count = 0;
@@ -122,128 +133,116 @@ fn store_filter(transaction: &WriteTransaction, block_id: u64) -> Result<u64, Bl
     Ok(count)
 }
 
-/// Merges runs of small pages; returns the number of pages replaced.
-fn merge_pages(
-    transaction: &WriteTransaction,
+/// The groups of a tenant's small pages that each fit into one page.
+fn small_pages(
+    view: &View,
     tenant: u16,
     full_page_spans: u32,
-    meta: &mut Meta,
-) -> Result<usize, BlockError> {
-    let (mut small, mut order) = (Vec::new(), KeyOrder::of_table("list of pages"));
-    for row in transaction
-        .open_table(PAGES)?
-        .range((tenant, 0)..=(tenant, u64::MAX))?
-    {
+) -> Result<Vec<Vec<u64>>, BlockError> {
+    let (mut groups, mut order) = (Vec::<Vec<u64>>::new(), KeyOrder::of_table("list of pages"));
+    let mut group_spans = 0;
+    for row in view.table(PAGES)?.range((tenant, 0)..=(tenant, u64::MAX))? {
         let (key, row) = row?;
         let ((owner, page), (spans, ..)) = (key.value(), row.value());
         order.check(page, owner == tenant)?;
-        if spans < full_page_spans / SMALL_PART {
-            small.push((page, spans));
+        if spans >= full_page_spans / SMALL_PART {
+            continue;
         }
-    }
-    let mut replaced = 0;
-    let mut run: Vec<u64> = Vec::new();
-    let mut run_spans = 0u32;
-    let mut builder = PageBuilder::new();
-    for (page, spans) in small {
-        if run_spans + spans > full_page_spans {
-            replaced += merge_run(transaction, tenant, &run, &mut builder, meta)?;
-            run.clear();
-            run_spans = 0;
-        }
-        run.push(page);
-        run_spans += spans;
-    }
-    replaced += merge_run(transaction, tenant, &run, &mut builder, meta)?;
-    Ok(replaced)
-}
-
-/// Replaces some pages by one; returns their number.
-fn merge_run(
-    transaction: &WriteTransaction,
-    tenant: u16,
-    pages: &[u64],
-    builder: &mut PageBuilder,
-    meta: &mut Meta,
-) -> Result<usize, BlockError> {
-    if pages.len() < 2 {
-        return Ok(0);
-    }
-    let mut read = Vec::new();
-    let mut marks = Some(Marks::default());
-    for &page in pages {
-        let source = StoredPage {
-            chunks: transaction.open_table(CHUNKS)?,
-            tenant,
-            page,
-            cache: None,
-            last: None.into(),
-        };
-        let resources = transaction.open_table(RESOURCES)?;
-        match read_fragments(&source, &resources, &|_| true) {
-            Some(fragments) => {
-                marks = marks.and_then(|marks| marks.and_those_of(&source));
-                read.push((page, fragments));
+        group_spans += spans;
+        match groups.last_mut() {
+            Some(group) if group_spans <= full_page_spans => group.push(page),
+            _ => {
+                groups.push(vec![page]);
+                group_spans = spans;
             }
-            None => tracing::error!(page, "leaving a corrupt page unchanged"),
         }
     }
-    if read.len() < 2 {
-        return Ok(0);
-    }
-    for (_, fragments) in &read {
-        for (fragment, spans) in fragments {
-            builder.push(fragment.head, &page_spans(spans)?)?;
-        }
-    }
-    let Some(page) = builder.finish()? else {
-        return Ok(0);
-    };
-    let page = match marks {
-        Some(marks) => marks.add_to(&page)?,
-        None => page,
-    };
-    replace(transaction, tenant, &read, &page, meta)?;
-    Ok(read.len())
+    groups.retain(|pages| pages.len() > 1);
+    Ok(groups)
 }
 
-fn replace(
-    transaction: &WriteTransaction,
+/// Merges pages of a tenant in one transaction.
+struct Merger<'a> {
+    transaction: &'a WriteTransaction,
+    locators: &'a Locators,
     tenant: u16,
-    old: &[(u64, Vec<ReadFragment>)],
-    page: &EncodedPage,
-    meta: &mut Meta,
-) -> Result<(), BlockError> {
-    let mut sequences: BTreeMap<Key, u64> = BTreeMap::new();
-    let mut latest_start = page.max_start;
-    {
-        let locator = transaction.open_table(LOCATOR)?;
+    builder: PageBuilder,
+    meta: Meta,
+    /// The new locators of the fragments of the merged pages.
+    moved: Changes,
+}
+
+impl Merger<'_> {
+    /// Replaces some pages by one.
+    fn merge(&mut self, pages: &[u64]) -> Result<(), BlockError> {
+        let mut read = Vec::new();
+        let mut marks = Some(Marks::default());
+        for &page in pages {
+            let source = StoredPage {
+                chunks: self.transaction.open_table(CHUNKS)?,
+                tenant: self.tenant,
+                page,
+                cache: None,
+                last: None.into(),
+            };
+            let resources = self.transaction.open_table(RESOURCES)?;
+            match read_fragments(&source, &resources, &|_| true) {
+                Some(fragments) => {
+                    marks = marks.and_then(|marks| marks.and_those_of(&source));
+                    read.push((page, fragments));
+                }
+                None => tracing::error!(page, "leaving a corrupt page unchanged"),
+            }
+        }
+        if read.len() < 2 {
+            return Ok(());
+        }
+        for (_, fragments) in &read {
+            for (fragment, spans) in fragments {
+                self.builder.push(fragment.head, &page_spans(spans)?)?;
+            }
+        }
+        let Some(page) = self.builder.finish()? else {
+            return Ok(());
+        };
+        let page = match marks {
+            Some(marks) => marks.add_to(&page)?,
+            None => page,
+        };
+        self.replace(&read, &page)
+    }
+
+    fn replace(
+        &mut self,
+        old: &[(u64, Vec<ReadFragment>)],
+        page: &EncodedPage,
+    ) -> Result<(), BlockError> {
+        let (transaction, tenant) = (self.transaction, self.tenant);
+        let mut sequences: BTreeMap<Key, u64> = BTreeMap::new();
         for fragment in &page.fragments {
             let (shard, trace, lsn) = fragment.head.key();
-            let row = locator.get(&locator_key(tenant, shard, trace, lsn))?;
-            let located = row.and_then(|row| Located::decode(row.value()));
+            let located = self.locators.get(locator_key(tenant, shard, trace, lsn))?;
             let sequence = located.map_or(0, |located| located.sequence);
             sequences.insert((shard, trace, lsn), sequence);
         }
-        let mut chunks = transaction.open_table(CHUNKS)?;
-        let mut pages = transaction.open_table(PAGES)?;
-        for (page, _) in old {
-            remove_chunks(&mut chunks, (tenant, *page))?;
-            transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
-            remove_sums(transaction, (tenant, *page))?;
-            if let Some(row) = pages.remove((tenant, *page))? {
-                latest_start = latest_start.max(UnixNanos(row.value().3));
+        let mut latest_start = page.max_start;
+        {
+            let mut chunks = transaction.open_table(CHUNKS)?;
+            let mut pages = transaction.open_table(PAGES)?;
+            for (page, _) in old {
+                remove_chunks(&mut chunks, (tenant, *page))?;
+                transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
+                remove_sums(transaction, (tenant, *page))?;
+                if let Some(row) = pages.remove((tenant, *page))? {
+                    latest_start = latest_start.max(UnixNanos(row.value().3));
+                }
             }
         }
+        self.meta.last_page += 1;
+        let place = (tenant, self.meta.last_page);
+        commit::put_page(transaction, tenant, place.1, page, latest_start)?;
+        let sequence_of = |key: &Key| sequences.get(key).copied().unwrap_or(0);
+        commit::add_locators(&mut self.moved, place, &page.fragments, &sequence_of);
+        Ok(())
     }
-    meta.last_page += 1;
-    commit::put_page(transaction, tenant, meta.last_page, page, latest_start)?;
-    let sequence_of = |key: &Key| sequences.get(key).copied().unwrap_or(0);
-    commit::put_locators(
-        transaction,
-        tenant,
-        meta.last_page,
-        &page.fragments,
-        &sequence_of,
-    )
 }

@@ -9,8 +9,9 @@ use crate::bloom::Filter;
 use crate::journal::store::{self, Commit, StoreError, open_blob, seal_blob};
 use crate::limits::FRAME_CHUNK_BYTES;
 
-/// Bits of the filter for each verdict: about one unknown trace in 500 passes it.
-const FILTER_BITS: u64 = 15;
+/// Bits of the filter for each verdict: about one unknown trace in 2,500 passes it. A new trace meets the filters of
+/// all slices, and a large journal has hundreds.
+const FILTER_BITS: u64 = 20;
 
 impl Slice {
     /// Stores the indexes of a closed slice and releases them from memory.

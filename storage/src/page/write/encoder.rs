@@ -232,19 +232,7 @@ impl Encoder {
 
     fn write_fragments(&mut self, fragments: &[PlacedFragment]) {
         self.scratch.clear();
-        let (mut shard, mut lsn, mut received_at) = (0u16, 0u64, 0u64);
-        for fragment in fragments {
-            let head = &fragment.head;
-            put_varint(
-                &mut self.scratch,
-                u64::from(head.shard.0.wrapping_sub(shard)),
-            );
-            self.scratch.extend_from_slice(&head.trace_id.0);
-            put_varint(&mut self.scratch, delta(lsn, head.fragment.0));
-            put_varint(&mut self.scratch, delta(received_at, head.received_at.0));
-            put_varint(&mut self.scratch, u64::from(fragment.rows));
-            (shard, lsn, received_at) = (head.shard.0, head.fragment.0, head.received_at.0);
-        }
+        put_fragments(&mut self.scratch, fragments);
         self.writer.fixed(field::FRAGMENTS, &self.scratch);
     }
 
@@ -443,5 +431,19 @@ impl<'a> Fields<'a> for RowFields<'_, 'a> {
         let key = self.locate(FIRST_ATTRIBUTE, key)?;
         let step = self.keys.step(self.arena, key, kind, self.number)?;
         self.push(step, value)
+    }
+}
+
+/// Writes the column of the fragments.
+pub(in crate::page) fn put_fragments(column: &mut Vec<u8>, fragments: &[PlacedFragment]) {
+    let (mut shard, mut lsn, mut received_at) = (0u16, 0u64, 0u64);
+    for fragment in fragments {
+        let head = &fragment.head;
+        put_varint(column, u64::from(head.shard.0.wrapping_sub(shard)));
+        column.extend_from_slice(&head.trace_id.0);
+        put_varint(column, delta(lsn, head.fragment.0));
+        put_varint(column, delta(received_at, head.received_at.0));
+        put_varint(column, u64::from(fragment.rows));
+        (shard, lsn, received_at) = (head.shard.0, head.fragment.0, head.received_at.0);
     }
 }
