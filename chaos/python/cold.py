@@ -128,7 +128,7 @@ def cost(site: Site, spans: int) -> None:
         def exports(seed: int, seconds: int) -> str:
             return json.dumps(site.demo(seed, "--rate", EXPORT_RATE, "--duration", f"{seconds}s")["latencyMs"])
 
-        # Archiving takes about half a core, so it lasts as long as these exports.
+        # Beside exports, archiving gets a quarter of the cores. With two, it lasts about as long as these.
         seconds = max(5, round(spans * 3e-6))
         print("exports before:", exports(3, seconds))
         node.run("cold", "on", f"file://{site.root}/store")

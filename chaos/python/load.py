@@ -88,7 +88,8 @@ def demo_command(arguments: argparse.Namespace, node: Node, rate: int, *flags: s
 
 
 def demo(arguments: argparse.Namespace, node: Node, rate: int) -> dict[str, Any]:
-    command = demo_command(arguments, node, rate, "--duration", f"{arguments.seconds}s", "--json")
+    length = ("--spans", str(arguments.until)) if arguments.until else ("--duration", f"{arguments.seconds}s")
+    command = demo_command(arguments, node, rate, *length, "--json")
     done = subprocess.run(command, capture_output=True, check=False, text=True)
     if done.returncode != 0:
         raise SystemExit(done.stderr)
@@ -110,6 +111,8 @@ def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list
             micros[stage] = nanos / spans / 1e3
         parts = ("", "journal", "blocks", "index")
         disk = {part or "in all": disk_bytes(pathlib.Path(directory, part)) / spans for part in parts}
+        written = pathlib.Path(f"/proc/{node.process.pid}/io").read_text().split("\nwrite_bytes: ")[1].split()[0]
+        disk["written"] = int(written) / spans
         return Cost(report, micros, disk, memory.most)
 
 
@@ -130,7 +133,7 @@ def compare(arguments: argparse.Namespace, directory: str, flags: list[str]) -> 
             costs.append(cost)
             spans = f"{cost.report['acknowledgedSpans']} spans, {cost.report['spansPerSecond']:.0f} a second"
             each = f"{cost.micros['in all']:.2f} us and {cost.disk['in all']:.0f} B each ({cost.disk['journal']:.0f} of journal)"
-            print(f"{binary}: {spans}, {each}, {cost.memory_bytes / 2**20:.0f} MiB", flush=True)
+            print(f"{binary}: {spans}, {each}, {cost.disk['written']:.0f} B written, {cost.memory_bytes >> 20} MiB", flush=True)
     print(f"{'median us':<10}{'--against':>10}{'--binary':>10}{'ratio':>8}")
     for stage in dict.fromkeys(stage for _, costs in programs for cost in costs for stage in cost.micros):
         other, own = (statistics.median(cost.micros.get(stage, 0.0) for cost in costs) for _, costs in programs)
@@ -219,6 +222,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=120)
     parser.add_argument("--spans-per-second", type=int, default=95_000)
     parser.add_argument("--spans", type=int, default=12_450_000)
+    parser.add_argument("--until", type=int, metavar="SPANS", help="send so many spans, however long that takes")
     parser.add_argument("--lives", type=int, default=3)
     parser.add_argument("--against")
     parser.add_argument("--rules")

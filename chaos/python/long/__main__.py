@@ -11,13 +11,13 @@ import sys
 
 from .openapi import openapi
 from .packages import packages
-from .parts import bank, chaos, cold_seeds, fuzz, old_seeds, seeds
+from .parts import bank, chaos, cold_seeds, fuzz, hour, old_seeds, seeds
 from .recordings import recordings
 from .turn import Turn
 
 PARTS = {
     part.__name__.replace("_", "-"): part
-    for part in (seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, recordings)
+    for part in (seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, recordings, hour)
 }
 MOST_MINUTES = 7 * 24 * 60
 

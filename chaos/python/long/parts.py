@@ -3,6 +3,7 @@
 import os
 import pathlib
 import re
+import sys
 import time
 
 from .turn import Failed, OutOfTime, Turn
@@ -120,3 +121,10 @@ def chaos(turn: Turn) -> None:
         turn.run(*private, TARGET / "debug/spandrel-chaos", "run", "--nemesis", nemeses, "--minutes", 1, "--out", report)
 
     turn.check_each(NEMESES, strike)
+
+
+def hour(turn: Turn) -> None:
+    """sends 108 million spans to one node, kills it and moves them; needs 35 GB, and --minutes 120 on two cores"""
+    turn.run("cargo", "build", "--locked", "--release")
+    script = ("-B", "chaos/python/hour.py", turn.directory, "--binary", TARGET / "release/spandrel")
+    turn.check_each(["one hour"], lambda _: turn.run(sys.executable, *script, on_line=print))
