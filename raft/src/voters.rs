@@ -10,9 +10,9 @@ use crate::state::{ClusterState, NodeState};
 
 /// The voters that a cluster should have, `voters` being those that it has.
 ///
-/// Votes go to nodes that are up, spread evenly over the zones. Within that rule voters stay, above all the `leader`. A
-/// voter that is down or full stays if no node can take its place, because a smaller group survives fewer failures. A
-/// node that leaves has no vote.
+/// Votes go to nodes that are up, spread evenly over the zones, and then to full ones, whose reserve has room for the log.
+/// Within that rule voters stay, above all the `leader`. A voter that is down stays if no node can take its place, because
+/// a smaller group survives fewer failures. A node that leaves has no vote.
 ///
 /// The number never grows to an even one: a second or fourth voter would raise the majority, but not the number of
 /// voters that may fail.
@@ -22,24 +22,29 @@ pub fn choose_voters(
     voters: &BTreeSet<NodeId>,
     leader: NodeId,
 ) -> BTreeSet<NodeId> {
-    let is_up = |id: &NodeId| {
-        let node = state.nodes.get(id);
-        node.is_some_and(|node| node.state == NodeState::Up)
-    };
+    let is = |id: &NodeId, wanted| state.nodes.get(id).is_some_and(|node| node.state == wanted);
+    let is_up = |id: &NodeId| is(id, NodeState::Up);
+    let runs = |id: &NodeId| is_up(id) || is(id, NodeState::Full);
     let mut chosen: Vec<NodeId> = Vec::new();
     for _ in 0..wanted_voters(state) {
         let rank = |id: &NodeId| {
             let zones = chosen.iter().map(|other| state.zone(*other));
             let crowding = zones.filter(|zone| *zone == state.zone(*id)).count();
-            (!is_up(id), crowding, !voters.contains(id), *id != leader)
+            (
+                !runs(id),
+                !is_up(id),
+                crowding,
+                !voters.contains(id),
+                *id != leader,
+            )
         };
         let nodes = state.nodes.keys().copied();
         let free = nodes.filter(|id| state.is_staying(*id) && !chosen.contains(id));
-        let candidates = free.filter(|id| is_up(id) || voters.contains(id));
+        let candidates = free.filter(|id| runs(id) || voters.contains(id));
         let next = candidates.min_by_key(rank);
         chosen.extend(next);
     }
-    let are_healthy_voters = chosen.iter().all(|id| is_up(id) && voters.contains(id));
+    let are_healthy_voters = chosen.iter().all(|id| runs(id) && voters.contains(id));
     if chosen.len().is_multiple_of(2) && !are_healthy_voters {
         chosen.pop();
     }
@@ -102,7 +107,7 @@ mod tests {
         ids.into_iter().map(NodeId).collect()
     }
 
-    use NodeState::{Down, Draining, Up};
+    use NodeState::{Down, Draining, Full, Up};
 
     #[test]
     fn a_group_has_one_three_or_five_voters() {
@@ -156,9 +161,18 @@ mod tests {
         );
     }
 
+    /// The cluster was left with one voter when a node beside full ones was replaced.
+    #[test]
+    fn a_full_node_takes_the_vote_of_one_that_was_removed() {
+        let three = nodes(&[(2, "", Full), (3, "", Full), (4, "", Up)]);
+        for voters in [ids([1, 2, 4]), ids([4])] {
+            assert_eq!(choose_voters(&three, &voters), ids([2, 3, 4]));
+        }
+    }
+
     fn any_nodes() -> impl Strategy<Value = Vec<(u64, &'static str, NodeState)>> {
         let zone = prop::sample::select(vec!["a", "b", "c"]);
-        let state = prop::sample::select(vec![Up, Up, Up, Down, Draining]);
+        let state = prop::sample::select(vec![Up, Up, Up, Down, Draining, Full]);
         prop::collection::vec((1..20_u64, zone, state), 1..12)
     }
 

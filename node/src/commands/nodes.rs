@@ -346,7 +346,9 @@ fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
 /// The shards with too few replicas and the pieces of older data with too few copies, one line per kind.
 fn lacking(view: &ClusterResponse) -> String {
     let wanted = view.effective_replication;
-    let is_stuck = view.nodes.iter().any(|node| node.lost_blocks > 0);
+    let count = |state: &str| view.nodes.iter().filter(|it| it.state == state).count();
+    let lacks_room = count("full") > 0 && count("up") < wanted as usize;
+    let is_stuck = lacks_room || view.nodes.iter().any(|node| node.lost_blocks > 0);
     let outlook = if is_stuck {
         ""
     } else {
@@ -397,8 +399,10 @@ fn lacking(view: &ClusterResponse) -> String {
             counted(wanted, "in-sync replica", "in-sync replicas")
         );
     }
-    let running = view.nodes.iter().filter(|node| node.state != "down");
-    if few > 0 && view.replication > 1 && running.count() == 1 {
+    if few > 0 && lacks_room {
+        out += "            too few nodes have room for further replicas: free the disks of the full ones, or add a node\n";
+    }
+    if few > 0 && view.replication > 1 && view.nodes.len() - count("down") == 1 {
         out += "WAITING     no shard takes spans, because these need two running nodes: start another, or give it up with `spandrel node remove ID`\n";
     }
     out + &older
@@ -513,6 +517,18 @@ mod tests {
             "{shown}"
         );
         assert!(shown.contains("and 23 more"), "{shown}");
+    }
+
+    #[test]
+    fn full_disks_are_named_as_the_reason_for_too_few_replicas() {
+        let mut view = view();
+        view.lacking = serde_json::from_str(r#"[{"shard": 0, "copies": 1}]"#).unwrap();
+        view.lacking_copies = 2;
+        assert!(render(&view).contains("they are being made"));
+        view.nodes[0].state = "full".to_owned();
+        let shown = render(&view);
+        assert!(shown.contains("too few nodes have room"), "{shown}");
+        assert!(!shown.contains("they are being made"), "{shown}");
     }
 
     #[test]
