@@ -8,6 +8,7 @@ use spandrel_model::evaluate::RowsError;
 use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt, SearchOrder};
 use spandrel_model::shard_set::ShardSet;
+use spandrel_storage::block::BlockError;
 
 use crate::limits::MAX_LISTED_COLD_BYTES;
 
@@ -129,6 +130,14 @@ impl Gap {
     pub(crate) fn damaged(error: impl std::fmt::Display) -> Self {
         tracing::warn!(%error, "damaged data is left out of a query");
         Self::Damaged
+    }
+
+    /// A block that was removed meanwhile is no fault of the disk. Its gap only makes the query begin again.
+    pub(crate) fn of_block(error: BlockError) -> Self {
+        match error {
+            BlockError::NoBlock { .. } => Self::Damaged,
+            error => Self::damaged(error),
+        }
     }
 
     pub(crate) fn unreadable(error: impl std::fmt::Display) -> Self {

@@ -142,7 +142,7 @@ impl PageWalk {
         });
         self.open.retain(|block| !block.pages.is_empty());
         result
-            .map_err(Gap::damaged)
+            .map_err(Gap::of_block)
             .flatten()
             .map_err(|gap| store.note(gap))
             .ok()

@@ -119,7 +119,7 @@ impl Store {
                 .map(|((trace, stored), mut all)| {
                     match stored {
                         Err(error @ (BlockError::Corrupt { .. } | BlockError::NoBlock { .. })) => {
-                            self.note_of(Gap::damaged(error), trace)
+                            self.note_of(Gap::of_block(error), trace)
                         }
                         Ok(Some(only)) if all.is_empty() => return Ok(Some(Arc::new(only).into())),
                         stored => all.extend(stored.map_err(block_error)?),

@@ -235,7 +235,7 @@ impl<'a> Group<'a> {
             if let Err(error) = blocks.visit(fragment, &mut |context, _, span| {
                 self.push((at, None), context, span)
             }) {
-                self.lacks(at, Gap::damaged(error));
+                self.lacks(at, Gap::of_block(error));
             }
         }
     }
