@@ -75,9 +75,11 @@ async fn a_new_node_takes_hours_from_full_disks_and_ingest_resumes() {
     assert!(nodes[0].try_send(&tenant, &new).await.is_err());
 
     nodes.push(start(&cluster, 4).await);
-    let is_moving = async || {
+    let mut percent = 0;
+    let mut is_moving = async || {
         let view = nodes[0].node.admin().cluster().await;
-        view.nodes[3].copying.is_some_and(|it| it.is_move)
+        let moving = view.nodes[3].copying.filter(|it| it.is_move);
+        moving.inspect(|it| percent = it.percent).is_some()
     };
     for wanted in [true, false] {
         let deadline = Instant::now() + Duration::from_secs(600);
@@ -86,6 +88,7 @@ async fn a_new_node_takes_hours_from_full_disks_and_ingest_resumes() {
             pass(1).await;
         }
     }
+    assert!(percent >= 90, "the move ended at {percent} %");
     // A block stays for a minute after its node has withdrawn.
     pass(65).await;
 

@@ -181,7 +181,13 @@ fn offer(
             bucket: block.bucket.0,
             bytes: block.bytes,
             is_copied,
+            movable_bytes: 0,
         })
     });
-    offers.min_by_key(|offer| !offer.is_copied)
+    let offers = Vec::from_iter(offers);
+    let uncopied = offers.iter().filter(|offer| !offer.is_copied);
+    Some(MoveOffer {
+        movable_bytes: uncopied.map(|offer| offer.bytes).sum(),
+        ..*offers.iter().min_by_key(|offer| !offer.is_copied)?
+    })
 }

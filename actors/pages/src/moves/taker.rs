@@ -93,7 +93,11 @@ impl Taker {
             Ok(Some(job)) => {
                 let disks = Vec::from_iter(answers.iter().map(|(_, disk, _)| *disk));
                 let (bytes, own) = (offer.bytes, own_disk(&self.node.shared));
-                let left = own.room_until_even(&disks);
+                // The nodes offer much the same hours, and each hour comes from one of them.
+                let movable = answers
+                    .iter()
+                    .filter_map(|(.., it)| Some(it.as_ref()?.movable_bytes));
+                let left = own.room_until_even(&disks).min(movable.max().unwrap_or(0));
                 return Taking::Copy { job, bytes, left };
             }
             Ok(None) | Err(PeerError::NotReady(_)) => {}
