@@ -15,7 +15,7 @@ use spandrel_model::ids::{Bucket, TenantId, TraceId};
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
 use super::filter::{Filter, decode_row, stored_holds, stored_place, tenant_seed, trace_hash};
 use super::limits::{FILTER_ROW_BYTES, LEAF_TENANTS};
-use super::locators::Locators;
+use super::locators::{Locators, RunFilters};
 use super::open_files::{OpenFiles, Opened, Purpose};
 use super::schema::{FILTER, META, META_KEY, Meta, TENANTS};
 
@@ -26,6 +26,7 @@ pub(crate) struct BlockFile {
     pub(crate) path: PathBuf,
     meta: RwLock<Meta>,
     filter: Mutex<Option<Filter>>,
+    run_filters: RunFilters,
     /// Whether its list of continued traces may have a divided one; `None` until that is needed.
     pub(super) may_have_divided: Mutex<Option<bool>>,
     /// Held while writing: there is one writer at a time.
@@ -37,6 +38,7 @@ pub(crate) struct BlockFile {
 /// A consistent view of a block file.
 pub(crate) struct View {
     locators: OnceLock<Locators>,
+    run_filters: RunFilters,
     pub(super) transaction: ReadTransaction,
     // Dropped last: otherwise the file could be opened a second time while it is still being read.
     pub(super) database: Arc<Opened>,
@@ -54,7 +56,7 @@ impl View {
         if let Some(locators) = self.locators.get() {
             return Ok(locators);
         }
-        let locators = Locators::open(&self.transaction)?;
+        let locators = Locators::open(&self.transaction, &self.run_filters)?;
         Ok(self.locators.get_or_init(|| locators))
     }
 
@@ -104,6 +106,7 @@ impl BlockFile {
                 path,
                 meta: RwLock::new(Meta::new(0)),
                 filter: Mutex::new(None),
+                run_filters: RunFilters::default(),
                 may_have_divided: Mutex::new(None),
                 writer: Mutex::new(()),
                 is_removed: AtomicBool::new(false),
@@ -127,6 +130,7 @@ impl BlockFile {
         let database = database?;
         Ok(View {
             locators: OnceLock::new(),
+            run_filters: self.run_filters.clone(),
             transaction: database.begin_read()?,
             database,
         })
@@ -181,7 +185,7 @@ impl BlockFile {
     /// Memory that the filter uses, or would use when loaded, in bytes.
     pub(crate) fn filter_bytes(&self) -> usize {
         match self.filter.lock().as_ref() {
-            Some(filter) => filter.bytes(),
+            Some(filter) => filter.bytes() + self.run_filters.memory_bytes(),
             None => {
                 let rows = usize::try_from(self.meta().filter_rows).unwrap_or(usize::MAX);
                 rows.saturating_mul(FILTER_ROW_BYTES)

@@ -14,6 +14,8 @@ pub const LEAF_LOCATORS: usize = 4_096 / 37;
 pub const TABLE_LOCATORS: u64 = 32_768;
 /// Most bytes of a chunk of a run of locators: with its key it just fits redb's page of 4 KiB.
 pub const LOCATOR_CHUNK_BYTES: usize = 4_050;
+/// Bits for each entry in the filter of a run: about one other trace in a hundred passes it.
+pub const RUN_FILTER_BITS: u64 = 10;
 /// A seal leaves the oldest run of locators alone if it is so many times as large as the others together.
 pub const SETTLED_RUN_RATIO: u64 = 16;
 /// Most tenants in a leaf page: each has a name of at least one byte, a number of two, and an end offset.

@@ -5,6 +5,7 @@
 //! once and merged, if its store [may use them](super::BlockStore::use_runs_from).
 
 mod chunk;
+mod filters;
 mod runs;
 #[cfg(test)]
 mod runs_test;
@@ -16,6 +17,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use redb::{ReadTransaction, WriteTransaction};
 use spandrel_model::ids::{Lsn, ShardId, TraceId};
 
+pub(super) use self::filters::RunFilters;
 use self::runs::Runs;
 use self::table::Table;
 use super::error::{BlockError, corrupt};
@@ -39,8 +41,11 @@ pub(crate) enum Locators {
 }
 
 impl Locators {
-    pub(super) fn open(transaction: &ReadTransaction) -> Result<Self, BlockError> {
-        Ok(match Runs::open(transaction)? {
+    pub(super) fn open(
+        transaction: &ReadTransaction,
+        filters: &RunFilters,
+    ) -> Result<Self, BlockError> {
+        Ok(match Runs::open(transaction, filters)? {
             Some(runs) => Self::Runs(runs),
             None => Self::Table(Table::open(transaction)?),
         })

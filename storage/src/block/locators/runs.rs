@@ -10,10 +10,12 @@ use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chunk::{self, Chunks, Cursor, RUNS, Writer};
+use super::filters::{Filtered, RunFilters, only_trace, trace_hash};
 use super::{ALL_KEYS, Changes, LocatorKey, Rows, Visit};
 use crate::block::error::{BlockError, corrupt};
-use crate::block::limits::{LEAF_LOCATORS, SETTLED_RUN_RATIO};
+use crate::block::limits::{LEAF_LOCATORS, RUN_FILTER_BITS, SETTLED_RUN_RATIO};
 use crate::block::schema::META;
+use crate::bloom::Filter;
 use crate::wire::Wire;
 
 /// The key of the row of [`META`] with the [`List`].
@@ -21,7 +23,7 @@ const LIST_KEY: &str = "runs";
 const VERSION: u8 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Run {
+pub(super) struct Run {
     number: u64,
     entries: u64,
 }
@@ -72,17 +74,25 @@ impl List {
 pub(crate) struct Runs {
     chunks: Chunks,
     list: List,
+    filters: RunFilters,
+    /// The filters at the time of the transaction.
+    filtered: Filtered,
 }
 
 impl Runs {
     /// `None` if the block has a table.
-    pub(super) fn open(transaction: &ReadTransaction) -> Result<Option<Self>, BlockError> {
+    pub(super) fn open(
+        transaction: &ReadTransaction,
+        filters: &RunFilters,
+    ) -> Result<Option<Self>, BlockError> {
         let Some(row) = transaction.open_table(META)?.get(LIST_KEY)? else {
             return Ok(None);
         };
         Ok(Some(Self {
             list: List::decode(row.value()).ok_or_else(|| corrupt("list of runs"))?,
             chunks: transaction.open_table(RUNS)?,
+            filters: filters.clone(),
+            filtered: filters.all(),
         }))
     }
 
@@ -106,6 +116,20 @@ impl Runs {
         })
     }
 
+    fn may_have(&self, run: &Run, trace: Option<u64>) -> bool {
+        let filter = self.filtered.iter().find(|(of, _)| of == run);
+        filter
+            .zip(trace)
+            .is_none_or(|((_, filter), hash)| filter.may_contain(hash))
+    }
+
+    /// The number of runs that a lookup of this key reads.
+    #[cfg(test)]
+    pub(super) fn read_for(&self, key: &LocatorKey) -> usize {
+        let (runs, trace) = (self.list.runs.iter(), only_trace(key, key));
+        runs.filter(|run| self.may_have(run, trace)).count()
+    }
+
     /// Visits the newest entry of each key in some runs.
     fn visit_entries(
         &self,
@@ -114,7 +138,8 @@ impl Runs {
         visit: Visit<'_>,
     ) -> Result<(), BlockError> {
         let ends = (keys.start(), keys.end());
-        let cursors = runs.iter().rev();
+        let trace = only_trace(ends.0, ends.1);
+        let cursors = runs.iter().rev().filter(|run| self.may_have(run, trace));
         let cursors = cursors.map(|run| Cursor::new(&self.chunks, run.number, ends));
         let mut cursors = cursors.collect::<Result<Vec<_>, _>>()?;
         loop {
@@ -158,10 +183,11 @@ impl Runs {
             }
             _ => frozen + 1,
         };
-        if kept + 1 >= self.list.runs.len() {
-            return Ok(());
+        if kept + 1 < self.list.runs.len() {
+            self.replace(transaction, kept, &Changes::new())?;
         }
-        self.replace(transaction, kept, &Changes::new())
+        self.filters.replace(&[], None);
+        Ok(())
     }
 
     /// Replaces the runs after the first `kept` by one, which also has the changes.
@@ -175,7 +201,10 @@ impl Runs {
         let number = list.runs.last().map_or(0, |run| run.number + 1);
         let merged = list.runs.split_off(kept);
         let rows = |visit: Visit<'_>| self.visit_entries(&merged, &ALL_KEYS, visit);
-        let run = match write(transaction, number, &rows, changes) {
+        let has_filter = kept > 0;
+        let most = usize::try_from(entries(&merged)).unwrap_or(0) + changes.len();
+        let mut filter = Filter::new(if has_filter { most } else { 0 }, RUN_FILTER_BITS);
+        let run = match write(transaction, number, (&rows, changes), &mut filter) {
             Ok(run) => {
                 let first = merged.first().map_or(number, |run| run.number);
                 chunk::remove(transaction, first..number)?;
@@ -186,10 +215,12 @@ impl Runs {
                 tracing::error!(%error, "some locators of a block cannot be read");
                 list.runs.extend(&merged);
                 list.frozen = list.runs.len();
-                write(transaction, number, &|_| Ok(()), changes)?
+                write(transaction, number, (&|_| Ok(()), changes), &mut filter)?
             }
             Err(error) => return Err(error),
         };
+        self.filters
+            .replace(&list.runs, has_filter.then_some((run, filter)));
         list.runs.push(run);
         list.store(transaction)
     }
@@ -205,18 +236,26 @@ pub(super) fn begin(
     rows: Rows<'_>,
     changes: &Changes,
 ) -> Result<(), BlockError> {
-    let runs = vec![write(transaction, 0, rows, changes)?];
+    let runs = vec![write(
+        transaction,
+        0,
+        (rows, changes),
+        &mut Filter::default(),
+    )?];
     List { runs, frozen: 0 }.store(transaction)
 }
 
-/// Writes a run with rows and the changes to them. Nothing of it stays if the rows cannot be read.
+/// Writes a run with rows and the changes to them, and adds its traces to a filter. Nothing of it stays if the rows cannot be read.
 fn write(
     transaction: &WriteTransaction,
     number: u64,
-    rows: Rows<'_>,
-    changes: &Changes,
+    (rows, changes): (Rows<'_>, &Changes),
+    filter: &mut Filter,
 ) -> Result<Run, BlockError> {
     let mut writer = Writer::new(transaction, number)?;
+    changes
+        .keys()
+        .for_each(|key| filter.insert(trace_hash(key)));
     let changes = changes.iter();
     let changes = changes.map(|(key, located)| (key, located.map(|it| it.encode())));
     let mut changes = changes.peekable();
@@ -227,6 +266,7 @@ fn write(
             is_changed = changed == key;
         }
         if !is_changed {
+            filter.insert(trace_hash(key));
             writer.push(key, bytes)?;
         }
         Ok(ControlFlow::Continue(()))

@@ -1,10 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
+use std::ops::Deref;
 use std::path::Path;
 
 use proptest::prelude::*;
 use redb::backends::InMemoryBackend;
-use redb::{Database, ReadableDatabase, ReadableTable};
+use redb::{ReadableDatabase, ReadableTable};
 use spandrel_model::ids::Bucket;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -14,14 +15,24 @@ use crate::block::schema::{META, Meta};
 use crate::block::write::commit::{durable, initialise};
 use crate::disk::{Backend, Disk, SimulatedDisk};
 
+struct Database(redb::Database, RunFilters);
+
+impl Deref for Database {
+    type Target = redb::Database;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
 fn database(backend: impl redb::StorageBackend) -> Database {
     let database = redb::Builder::new().create_with_backend(backend).unwrap();
     initialise(&database, &Meta::new(1)).unwrap();
-    database
+    Database(database, RunFilters::default())
 }
 
 fn locators(database: &Database) -> Locators {
-    Locators::open(&database.begin_read().unwrap()).unwrap()
+    Locators::open(&database.begin_read().unwrap(), &database.1).unwrap()
 }
 
 fn change(database: &Database, changes: &Changes, runs_from: u64) {
@@ -123,6 +134,29 @@ fn the_bytes_written_for_a_locator_stay_few() {
     assert!(table[3] > 2 * table[0] && table[3] > 8 * quarters[3]);
     // After 128 commits an entry of 39 bytes was written at most 8 times. Each commit also writes some pages of redb.
     assert!(quarters.iter().all(|bytes| *bytes < 8 * 39 + 100));
+}
+
+#[test]
+fn a_lookup_reads_only_the_oldest_run_and_those_with_its_trace() {
+    let database = database(InMemoryBackend::new());
+    for first in (0..15_500).step_by(500) {
+        change(&database, &new_traces(first..first + 500), 0);
+    }
+    // A commit that fails must not leave its filter to the next run.
+    let (failed, lost) = (database.begin_write().unwrap(), new_traces(20_000..20_100));
+    locators(&database).change(&failed, &lost, 0).unwrap();
+    drop(failed);
+    change(&database, &new_traces(15_500..15_600), 0);
+    let all = locators(&database);
+    let Locators::Runs(runs) = &all else {
+        panic!("the block has a table")
+    };
+    let reads: usize = (0..15_600).map(|it| runs.read_for(&key(it, 1))).sum();
+    assert_eq!(runs.len(), 6);
+    assert!(reads < 15_600 * 8 / 5, "{reads}");
+    assert!((0..15_600).all(|it| all.get(key(it, 1)).unwrap() == Some(on_page(it / 500))));
+    settle(&database);
+    assert_eq!(database.1.memory_bytes(), 0);
 }
 
 #[test]
