@@ -1,10 +1,10 @@
 """One real hour: 108 million spans go to one node as fast as it takes them, and all are kept. It is then killed and started
-again, and asked the first page's questions before and after it has moved the spans to a directory.
+again, and asked the first page's questions. With a later clock it seals the hour, moves it to a directory, and is asked again.
 
 usage: hour.py DIRECTORY [--binary PATH] [--spans N]
 
 It fails if a span is lost, if the node takes more memory than it may, or if the last spans cost much more processor time
-than early ones. Needs Python 3 alone, on Linux, and 35 GB below the directory, which it empties again.
+than early ones. Needs Python 3, Debian's package `faketime`, and 35 GB below the directory, which it empties again.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import json
 import pathlib
+import platform
 import statistics
 import tempfile
 import threading
@@ -20,8 +21,10 @@ from typing import NamedTuple
 
 from nodes import Json, Node, disk_bytes
 
+FAKETIME = pathlib.Path("/usr/lib", f"{platform.machine()}-linux-gnu", "faketime/libfaketimeMT.so.1")
 MEMORY_MIB = 480
 POLL_SECONDS = 0.2
+SEAL_SECONDS = 1_800
 STEP_SPANS = 1_000_000
 # The first millions are cheap, because their pages are written later.
 WARM_STEPS = 3
@@ -96,6 +99,21 @@ def count_spans(node: Node, first: int, last: int) -> int:
     return round(sum(float(sample["value"]) for series in answer["series"] for sample in series["samples"]))
 
 
+def seal(node: Node, blocks: int) -> float:
+    """Restarts the node two hours later, and returns the processor seconds that it takes to seal so many blocks."""
+    node.stop()
+    node.env = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+2h", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    node.start()
+    # It seals one block at a time, and the metric rises at the end of each.
+    sums, deadline = {0.0}, time.monotonic() + SEAL_SECONDS
+    while len(sums) <= blocks:
+        if time.monotonic() > deadline:
+            raise SystemExit(f"the node has sealed {len(sums) - 1} of {blocks} blocks")
+        time.sleep(POLL_SECONDS)
+        sums.add(node.metric("spandrel_stage_cpu_nanoseconds_total", stage="seal"))
+    return max(sums) / 1e9
+
+
 def check(binary: str, root: pathlib.Path, spans: int) -> list[str]:
     """Returns the faults."""
     (root / "store").mkdir()
@@ -117,6 +135,8 @@ def check(binary: str, root: pathlib.Path, spans: int) -> list[str]:
         node.flush()
         stored = sum(disk_bytes(root / "data" / part) for part in ("blocks", "index", "values"))
         counts = {"in blocks": count_spans(node, first, last)}
+        sealing = seal(node, len(list((root / "data/blocks").glob("*.block"))))
+        print(f"sealed with {sealing * 1e6 / acknowledged:.2f} us a span", flush=True)
         began, before = time.monotonic(), node.cpu_seconds()
         node.run("cold", "on", f"file://{root}/store")
         node.run("cold", "move", "--now")
@@ -147,6 +167,8 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.spans <= (WARM_STEPS + 1) * STEP_SPANS:
         parser.error(f"--spans must be above {(WARM_STEPS + 1) * STEP_SPANS}")
+    if not FAKETIME.exists():
+        parser.error(f"{FAKETIME} is missing: install the package faketime")
     with tempfile.TemporaryDirectory(prefix="spandrel-hour-", dir=arguments.directory) as directory:
         faults = check(arguments.binary, pathlib.Path(directory).resolve(), arguments.spans)
     if faults:

@@ -1,7 +1,7 @@
 """Drives one node of its own hard, and says what that took: for the tables of docs/internals/benchmarks.md.
 
 usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-per-second N] [--spans N] [--lives N]
-               [--against PATH] [--rounds N] [--demo='FLAGS'] [--rules FILE] [--port N] [NODE FLAGS...]
+               [--against PATH] [--rounds N] [--demo='FLAGS'] [--rules FILE] [--port N] [--beside DIRECTORY] [NODE FLAGS...]
        rate   closed loop at full rate: spans a second, processor time and bytes a span, memory
        half   open loop at a given rate: latencies of export requests
        kill   closed loop, kill -9 at the end, start again: seconds until the node is ready
@@ -11,7 +11,7 @@ usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-pe
 `rate --against PATH` runs another program and `--binary` in turn, `--rounds` times each, and prints the medians of their
 processor time and bytes a span. `half --against PATH` does so for the latency of exports, while a client asks for a
 quantile without pause. The sender is always `--binary`, and `--demo='--batch 64'` gives it further flags.
-`rate --rules FILE` applies attribute rules first.
+`rate --rules FILE` applies attribute rules first. With `--beside DIRECTORY`, `rate` and `kill` begin with a copy of that data.
 
 Flags that are not its own go to the node (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
 directory. The node listens on free ports, or on `--port` and the next three ports.
@@ -27,6 +27,7 @@ import json
 import os
 import pathlib
 import shlex
+import shutil
 import statistics
 import subprocess
 import tempfile
@@ -96,8 +97,17 @@ def demo(arguments: argparse.Namespace, node: Node, rate: int) -> dict[str, Any]
     return dict(json.loads(done.stdout))
 
 
+def filled(arguments: argparse.Namespace, directory: str) -> str:
+    if arguments.beside:
+        shutil.copytree(arguments.beside, directory, dirs_exist_ok=True)
+    return directory
+
+
 def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list[str]) -> Cost:
-    with tempfile.TemporaryDirectory(dir=parent) as directory, Node(binary, *flags, data=directory, port=arguments.port) as node:
+    with (
+        tempfile.TemporaryDirectory(dir=parent) as directory,
+        Node(binary, *flags, data=filled(arguments, directory), port=arguments.port) as node,
+    ):
         if arguments.rules:
             subprocess.run(node.command("rules", "apply", arguments.rules), check=True)
         memory = Memory(node)
@@ -167,11 +177,12 @@ def compare_latency(arguments: argparse.Namespace, directory: str, flags: list[s
 
 def kill(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
     open_traces = 0
+    filled(arguments, directory)
     for life in range(arguments.lives + 1):
         with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
-            ready = f"ready after {node.ready_seconds:.2f} s, load {os.getloadavg()[0]:.1f}"
+            ready = f"ready after {node.ready_seconds:.2f} s and {node.cpu_seconds():.2f} s of processor time"
             if life > 0:
-                print(f"life {life}: {open_traces} open traces when killed, {ready}", flush=True)
+                print(f"life {life}: {open_traces} open traces when killed, {ready}, load {os.getloadavg()[0]:.1f}", flush=True)
             if life == arguments.lives:
                 return
             # The processes share a directory, and ids follow from the seed.
@@ -226,6 +237,7 @@ def main() -> None:
     parser.add_argument("--lives", type=int, default=3)
     parser.add_argument("--against")
     parser.add_argument("--rules")
+    parser.add_argument("--beside")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--demo", type=shlex.split, default=[])
     parser.add_argument("--port", type=int)

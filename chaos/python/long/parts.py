@@ -124,7 +124,7 @@ def chaos(turn: Turn) -> None:
 
 
 def hour(turn: Turn) -> None:
-    """sends 108 million spans to one node, kills it and moves them; needs 35 GB, and --minutes 120 on two cores"""
+    """sends 108 million spans to one node, kills it and moves them; needs faketime, 35 GB, and --minutes 120 on two cores"""
     turn.run("cargo", "build", "--locked", "--release")
     script = ("-B", "chaos/python/hour.py", turn.directory, "--binary", TARGET / "release/spandrel")
     turn.check_each(["one hour"], lambda _: turn.run(sys.executable, *script, on_line=print))
