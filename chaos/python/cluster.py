@@ -114,6 +114,7 @@ def cost(arguments, flags, directory):
     for node in nodes:
         for (outcome,), count in node.series("spandrel_pages_received_total", "outcome").items():
             pages[outcome] = pages.get(outcome, 0) + count
+    between = sum(node.metric("spandrel_link_sent_bytes_total") for node in nodes)
     stop(nodes)
     spans = sent["acknowledgedSpans"]
     print(
@@ -124,6 +125,7 @@ def cost(arguments, flags, directory):
     rest = used - sum(stages.values())
     print("  us a span: " + ", ".join(f"{stage} {seconds * 1e6 / spans:.2f}" for stage, seconds in stages.items())
           + f", the rest {rest * 1e6 / spans:.2f}")
+    print(f"  bytes a span between the nodes: {between / spans:.0f}")
     if pages:
         print("  pages that followers got: " + ", ".join(f"{outcome} {count:.0f}" for outcome, count in pages.items()))
 

@@ -97,17 +97,19 @@ def demo(arguments: argparse.Namespace, node: Node, rate: int) -> dict[str, Any]
     return dict(json.loads(done.stdout))
 
 
-def filled(arguments: argparse.Namespace, directory: str) -> str:
+def fill(arguments: argparse.Namespace, directory: str) -> None:
     if arguments.beside:
         shutil.copytree(arguments.beside, directory, dirs_exist_ok=True)
+
+
+def data_directory(arguments: argparse.Namespace, parent: str) -> tempfile.TemporaryDirectory[str]:
+    directory = tempfile.TemporaryDirectory(dir=parent)
+    fill(arguments, directory.name)
     return directory
 
 
 def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list[str]) -> Cost:
-    with (
-        tempfile.TemporaryDirectory(dir=parent) as directory,
-        Node(binary, *flags, data=filled(arguments, directory), port=arguments.port) as node,
-    ):
+    with data_directory(arguments, parent) as directory, Node(binary, *flags, data=directory, port=arguments.port) as node:
         if arguments.rules:
             subprocess.run(node.command("rules", "apply", arguments.rules), check=True)
         memory = Memory(node)
@@ -177,7 +179,7 @@ def compare_latency(arguments: argparse.Namespace, directory: str, flags: list[s
 
 def kill(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
     open_traces = 0
-    filled(arguments, directory)
+    fill(arguments, directory)
     for life in range(arguments.lives + 1):
         with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
             ready = f"ready after {node.ready_seconds:.2f} s and {node.cpu_seconds():.2f} s of processor time"
