@@ -16,13 +16,63 @@ use super::{Disk, MappedFile, Space, parent};
 /// Unit of `st_blocks` in bytes, fixed by POSIX.
 const STAT_BLOCK_BYTES: u64 = 512;
 
+/// A file system takes up to a second to free a gigabyte, and does so in the call that gives up the last name or handle of a
+/// file. Callers hold locks that ingest and queries need, so files from this size on are closed by a thread of their own.
+const LARGE_FILE_BYTES: u64 = 64 << 20;
+
 /// The machine's own file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
+/// An open file that is closed without waiting; see [`LARGE_FILE_BYTES`]. It has a backend until it is dropped.
+#[derive(Debug)]
+struct RealFile(Option<FileBackend>);
+
+impl RealFile {
+    fn backend(&self) -> io::Result<&FileBackend> {
+        self.0.as_ref().ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl StorageBackend for RealFile {
+    fn len(&self) -> io::Result<u64> {
+        self.backend()?.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.backend()?.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.backend()?.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.backend()?.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.backend()?.write(offset, data)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.backend()?.close()
+    }
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        if self.len().is_ok_and(|bytes| bytes >= LARGE_FILE_BYTES) {
+            let file = self.0.take();
+            // Without a thread the file is closed here.
+            let _ = std::thread::Builder::new().spawn(move || drop(file));
+        }
+    }
+}
+
 fn backend(file: File) -> io::Result<Box<dyn StorageBackend>> {
     let backend = FileBackend::new(file).map_err(io::Error::other)?;
-    Ok(Box::new(backend))
+    Ok(Box::new(RealFile(Some(backend))))
 }
 
 fn default_if_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
@@ -69,6 +119,9 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        // The handle outlives the name, so it is the one that frees the room.
+        let is_large = fs::metadata(path).is_ok_and(|data| data.len() >= LARGE_FILE_BYTES);
+        let _handle = is_large.then(|| File::open(path).and_then(backend));
         default_if_missing(fs::remove_file(path))
     }
 
@@ -110,5 +163,28 @@ impl Disk for RealDisk {
             free: stat.f_bavail * stat.f_frsize,
             total: stat.f_blocks * stat.f_frsize,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_file_can_be_opened_again_and_removed_while_it_is_closed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("large");
+        RealDisk
+            .create(&path)
+            .unwrap()
+            .write(LARGE_FILE_BYTES, b"end")
+            .unwrap();
+        let reader = RealDisk.open(&path).unwrap();
+        RealDisk.remove(&path).unwrap();
+        assert_eq!(RealDisk.list(dir.path()).unwrap(), [] as [PathBuf; 0]);
+
+        let mut end = [0; 3];
+        reader.read(LARGE_FILE_BYTES, &mut end).unwrap();
+        assert_eq!(&end, b"end");
     }
 }
