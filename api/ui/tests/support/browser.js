@@ -47,6 +47,8 @@ export async function withPage(browser, use, { expected, ...options } = {}) {
     (value) => ({ value }),
     (error) => ({ error }),
   );
+  // A route may still be changing the answer to a request that the test no longer waits for.
+  if (!page.isClosed()) await page.unrouteAll({ behavior: "ignoreErrors" });
   await context.close();
   if (complaints.length > 0) {
     const reports = `the browser reported:\n  ${complaints.join("\n  ")}`;
