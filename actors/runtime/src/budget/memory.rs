@@ -7,7 +7,7 @@ use crate::limits::{
     PAID_CONNECTIONS_PERCENT,
 };
 
-/// The parts whose memory grows above the default limit. Each number is a share of that growth, in [`Cache::SHARES`].
+/// The parts whose memory grows above the default limit. Each number is a share of that growth, in `SHARES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cache {
     /// The filters of sealed blocks. They get half, because a block without one costs a read in every lookup.
