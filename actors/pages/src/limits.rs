@@ -58,7 +58,7 @@ pub const COPY_RETRY_MS: u64 = 5_000;
 pub const WITHDRAWN_GRACE_MS: u64 = 15_000;
 /// Maximum size of one part of a copy in bytes: several times a packed page with the largest trace.
 pub const MAX_COPY_PART_BYTES: u64 = 256 << 20;
-/// Memory credit in bytes for building a part: its spans (4 MiB and a page), and the page built from them.
+/// Memory credit in bytes for building a part: its pages (4 MiB and a page), their packed form, and the columns of two pages.
 pub const COPY_CREDIT_BYTES: u64 = 16 << 20;
 /// Milliseconds for which a copy waits for memory, the index or its holder before the node turns to another one.
 pub const COPY_PATIENCE_MS: u64 = 120_000;

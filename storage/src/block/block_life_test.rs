@@ -9,15 +9,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 use spandrel_model::query::Scope;
 use spandrel_model::summary::TraceSummary;
+use spandrel_test_spans::int;
 
 use super::block_test::*;
 use super::*;
 use crate::disk::{Disk, RealDisk, SimulatedDisk};
-use crate::page::ValueKind;
+use crate::page::testing::contexts;
+use crate::page::{PageBuilder, PageSpan, ValueKind};
+
 #[test]
 fn fragments_are_never_stored_twice() {
     let disk = SimulatedDisk::new(1);
@@ -61,6 +66,35 @@ fn summaries_are_read_by_sequence_and_by_trace() {
             .unwrap(),
         None
     );
+}
+
+#[test]
+fn a_seal_merges_only_as_many_pages_as_their_keys_allow() {
+    let spans = |number: u64| {
+        let span = |part| Span {
+            trace_id: trace(number).0.to_vec(),
+            attributes: Vec::from_iter((0..500).map(|n| int(&format!("{number} {part} {n}"), n))),
+            ..Span::default()
+        };
+        Vec::from_iter((0..3).map(|part| span(part).encode_to_vec()))
+    };
+    let (store, contexts) = (open(&SimulatedDisk::new(1), 1), contexts());
+    for number in 0..5 {
+        let (mut write, mut builder) = (write(5, "a", number..number + 1), PageBuilder::new());
+        let (head, context) = (
+            write.pages[0].fragments[0].head,
+            contexts[number as usize % 3].raw(),
+        );
+        for span in &spans(number) {
+            builder.push(head, &[PageSpan { context, span }]).unwrap();
+        }
+        write.pages = Vec::from_iter(builder.finish().unwrap());
+        store.commit(&write).unwrap();
+    }
+    store.seal(Bucket(5)).unwrap();
+    let pages = (0..5).map(|number| located(&store, "a", number)[0].page);
+    assert_eq!(Vec::from_iter(pages), [6, 6, 7, 7, 5]);
+    (0..5).for_each(|number| assert_eq!(fetch(&store, "a", number), spans(number)));
 }
 
 #[test]

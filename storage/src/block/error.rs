@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use spandrel_model::ids::Bucket;
 
 use crate::guard;
-use crate::page::{PageError, PageFull};
+use crate::page::PageError;
 
 /// A failed call of a block store.
 #[derive(Debug, thiserror::Error)]
@@ -49,9 +49,6 @@ pub enum BlockError {
         /// The affected part, for people.
         part: &'static str,
     },
-    /// The data to write does not fit.
-    #[error(transparent)]
-    Full(#[from] PageFull),
     /// The block has reached the highest tenant number.
     #[error("a block holds at most {limit} tenants")]
     TooManyTenants {

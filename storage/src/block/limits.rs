@@ -33,8 +33,7 @@ pub const MAX_SUMMARY_BATCH_BYTES: usize = 64 << 20;
 /// Most pages that are read for one part of an export: with a few fragments from each, that takes some hundred
 /// milliseconds.
 pub const EXPORT_PAGES: usize = 16;
-/// Bytes at which a part of an export is complete; it includes the whole page that reaches them. A page that is exported as
-/// it is counts with its stored size, another with the size of its spans.
+/// Bytes of finished pages at which a part of an export is complete; it includes the whole page that reaches them.
 pub const EXPORT_BYTES: usize = 4 << 20;
 /// Number of spans as which a smaller page counts when attributes are hashed: opening a page takes as long as hashing so
 /// many.

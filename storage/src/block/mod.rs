@@ -53,6 +53,6 @@ pub use read::snapshot::{BlockSnapshot, ListedPage};
 pub use store::{BlockInfo, BlockOptions, BlockStore};
 pub use write::commit::BlockWrite;
 
-pub(crate) use copies::export::page_of;
+pub(crate) use copies::packed::page_of;
 pub(crate) use error::{corrupt, panic_as_damage};
 pub(crate) use write::commit::durable;

@@ -65,6 +65,24 @@ pub(crate) const VALUE_COLUMNS: [Step; 14] = [
     AS_SENT,
 ];
 
+/// The column with the value of a step; `None` when the value is stored elsewhere or the step has none.
+#[inline]
+pub(crate) fn value_column(step: Step) -> Option<Step> {
+    /// A bit for each of [`VALUE_COLUMNS`], because this is asked for every field of every span.
+    const BITS: u32 = {
+        let (mut bits, mut steps) = (0, VALUE_COLUMNS.as_slice());
+        while let [step, rest @ ..] = steps {
+            (bits, steps) = (bits | 1 << *step, rest);
+        }
+        bits
+    };
+    match step {
+        STATUS_MESSAGE_CODE => Some(STATUS_MESSAGE),
+        FIRST_ATTRIBUTE.. => Some(step),
+        _ => (BITS >> step & 1 == 1).then_some(step),
+    }
+}
+
 /// The type of an attribute's value. The numbers are stored on disk: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

@@ -75,7 +75,7 @@ fn unpack(method: u8, stored: &[u8], raw_len: usize) -> Option<Bytes> {
 }
 
 /// Key and type of an attribute column.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct AttributeColumn {
     pub(crate) key: Box<[u8]>,
     pub(crate) kind: ValueKind,

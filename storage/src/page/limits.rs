@@ -4,6 +4,9 @@
 pub const MAX_PAGE_SPANS: u32 = 200_000;
 /// Most bytes of span messages in a page: offsets have 32 bits, and the whole page is in memory while it is encoded.
 pub const MAX_PAGE_SPAN_BYTES: usize = 256 << 20;
+/// Bytes of keys and values at which a merged page takes no further one. It is built in memory, and a page of ordinary spans has
+/// about 4 MB of them.
+pub const MERGED_PAGE_BYTES: usize = 8 << 20;
 /// Most attribute columns (key and type) in a page. Each takes about 25 bytes in the directory; a span with a key
 /// that gets no column is stored as raw bytes.
 pub const MAX_ATTRIBUTE_COLUMNS: usize = 4_096;

@@ -49,4 +49,5 @@ pub(crate) use digest::{Bounds, Digest, KeyList, KnownDigest};
 pub(crate) use search::compare::stored_value;
 pub(crate) use sums::encode_sums;
 pub(crate) use write::dissect::split_attribute;
+pub(crate) use write::merger::PageMerger;
 pub(crate) use write::sketch::Sketch;

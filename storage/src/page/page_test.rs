@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -113,6 +113,76 @@ fn key_sizes(rows: &mut dyn SpanRows) -> BTreeMap<spandrel_model::query::Value, 
         .collect()
 }
 
+/// Checks that queries find in the columns what they find in the messages.
+fn assert_columns(page: &EncodedPage, fragments: Vec<OwnedFragment>) {
+    let (fragments, contexts) = (sorted(fragments), contexts());
+    let mut messages = MessageRows::default();
+    for (context, span) in fragments.iter().flat_map(|fragment| &fragment.spans) {
+        messages.push(&contexts[*context].raw(), span);
+    }
+    let stored = page.contexts.clone();
+    let mut stored = Contexts::new(move |hash| {
+        Ok(stored
+            .iter()
+            .find(|known| known.hash == hash)
+            .unwrap()
+            .bytes
+            .clone())
+    });
+    let mut reader = PageReader::open(&page.bytes).unwrap();
+    let mut rows = PageRows::new(&mut reader, &mut stored);
+    let attributes = messages.attribute_fields().unwrap();
+    assert_eq!(&rows.attribute_fields().unwrap(), &attributes);
+    let intrinsics = Field::intrinsics().map(|(_, field)| field);
+    for field in intrinsics
+        .chain(attributes)
+        .filter(|field| !field.needs_trace())
+    {
+        assert_eq!(
+            values(&mut rows, &field),
+            values(&mut messages, &field),
+            "{}",
+            field
+        );
+    }
+    assert_eq!(key_sizes(&mut rows), key_sizes(&mut messages));
+}
+
+/// Merges the fragments of some pages for which `chosen` has a bit, and returns them too. There is at least one.
+fn merged(pages: &[Vec<OwnedFragment>], mut chosen: u32) -> (EncodedPage, Vec<OwnedFragment>) {
+    let (mut merger, mut all) = (PageMerger::default(), Vec::new());
+    for (fragments, number) in pages.iter().zip(0..) {
+        let page = encode(&mut PageBuilder::new(), fragments);
+        let mut wanted = Vec::new();
+        for (mut placed, owned) in page
+            .fragments
+            .iter()
+            .copied()
+            .zip(sorted(fragments.clone()))
+        {
+            chosen = chosen.rotate_right(1);
+            if chosen & 1 == 1
+                || (all.is_empty() && placed.first_row + placed.rows == page.span_count)
+            {
+                placed.head.fragment.0 += 10 * number;
+                wanted.push(placed);
+                all.push(OwnedFragment {
+                    head: placed.head,
+                    ..owned
+                });
+            }
+        }
+        let context_of = |hash| {
+            let known = page.contexts.iter().find(|known| known.hash == hash);
+            Ok(known.unwrap().bytes.clone())
+        };
+        let mut reader = PageReader::open(&page.bytes).unwrap();
+        assert!(merger.has_room_for(&reader));
+        merger.add(&mut reader, &wanted, &context_of).unwrap();
+    }
+    (merger.finish().unwrap().unwrap(), all)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -138,24 +208,27 @@ proptest! {
     #[test]
     fn columns_have_the_values_of_messages_in_any_encoding(fragments in fragments(legal_edit())) {
         let page = encode(&mut PageBuilder::new(), &fragments);
-        let (fragments, contexts) = (sorted(fragments), contexts());
-        let mut messages = MessageRows::default();
-        for (context, span) in fragments.iter().flat_map(|fragment| &fragment.spans) {
-            messages.push(&contexts[*context].raw(), span);
-        }
-        let stored = page.contexts.clone();
-        let mut stored = Contexts::new(move |hash| {
-            Ok(stored.iter().find(|known| known.hash == hash).unwrap().bytes.clone())
-        });
-        let mut reader = PageReader::open(&page.bytes).unwrap();
-        let mut rows = PageRows::new(&mut reader, &mut stored);
-        let attributes = messages.attribute_fields().unwrap();
-        prop_assert_eq!(&rows.attribute_fields().unwrap(), &attributes);
-        let intrinsics = Field::intrinsics().map(|(_, field)| field);
-        for field in intrinsics.chain(attributes).filter(|field| !field.needs_trace()) {
-            prop_assert_eq!(values(&mut rows, &field), values(&mut messages, &field), "{}", field);
-        }
-        prop_assert_eq!(key_sizes(&mut rows), key_sizes(&mut messages));
+        assert_columns(&page, fragments);
+    }
+
+    #[test]
+    fn a_merged_page_has_the_chosen_spans_and_only_their_contexts(
+        pages in proptest::collection::vec(fragments(any_edit()), 1..4),
+        chosen in any::<u32>(),
+    ) {
+        let (page, fragments) = merged(&pages, chosen);
+        let used = fragments.iter().flat_map(|one| &one.spans).map(|(context, _)| *context);
+        prop_assert_eq!(page.contexts.len(), BTreeSet::from_iter(used).len());
+        assert_rebuilt(&page, fragments);
+    }
+
+    #[test]
+    fn a_merged_page_has_the_columns_of_the_chosen_spans(
+        pages in proptest::collection::vec(fragments(legal_edit()), 1..4),
+        chosen in any::<u32>(),
+    ) {
+        let (page, fragments) = merged(&pages, chosen);
+        assert_columns(&page, fragments);
     }
 
     #[test]
@@ -327,6 +400,39 @@ fn large_fragments_with_repeated_ids_find_their_parents() {
     };
     let page = encode(&mut PageBuilder::new(), std::slice::from_ref(&fragment));
     assert_rebuilt(&page, vec![fragment]);
+}
+
+/// A dictionary would be wasted on the values of `unique`, and `secret` is in no chosen span.
+#[test]
+fn a_merged_page_is_as_small_as_one_that_is_encoded_and_has_no_other_values() {
+    let fragment = |trace: u8, key: &str| {
+        let spans = (1..=600).map(|number| {
+            let mut span = sample_span(trace, number);
+            let text = format!("{key} {trace} {number}");
+            span.attributes
+                .push(spandrel_test_spans::pair(key, Value::StringValue(text)));
+            (0, span.encode_to_vec())
+        });
+        OwnedFragment {
+            head: FragmentHead {
+                trace_id: TraceId([trace; 16]),
+                ..sample().1[0].head
+            },
+            spans: spans.collect(),
+        }
+    };
+    let pages = [1, 3].map(|trace| vec![fragment(trace, "unique"), fragment(trace + 1, "secret")]);
+    let (page, fragments) = merged(&pages, 0b1010);
+    let encoded = encode(&mut PageBuilder::new(), &fragments);
+    let [reader, direct] = [&page, &encoded].map(|it| PageReader::open(&it.bytes).unwrap());
+    assert_eq!(reader.raw_bytes(), direct.raw_bytes());
+    assert!(
+        reader
+            .attribute_columns()
+            .all(|column| column.key != b"secret")
+    );
+    assert_eq!(page.span_count, 1_200);
+    assert_rebuilt(&page, fragments);
 }
 
 #[test]

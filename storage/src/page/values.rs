@@ -68,6 +68,11 @@ impl ValuesBuilder {
         !self.without_repetition
     }
 
+    /// Removes the values but keeps their entries, so that they can be added in another order.
+    pub(crate) fn rewind(&mut self) {
+        self.indexes.clear();
+    }
+
     /// Adds a value by the number of its [`entry`](Self::entry).
     #[inline]
     pub(crate) fn push(&mut self, entry: u32) {
@@ -135,7 +140,6 @@ impl ValuesBuilder {
 
     fn write_entries(
         &self,
-
         order: impl Iterator<Item = u32> + Clone,
         count: usize,
         out: &mut Vec<u8>,
@@ -270,12 +274,17 @@ impl Values {
 
     /// The `n`-th value.
     pub(crate) fn value(&self, n: usize) -> Option<&[u8]> {
-        let index = match &self.indexes {
+        self.entry(self.index(n)?)
+    }
+
+    /// The index of the entry of the `n`-th value.
+    #[inline]
+    pub(crate) fn index(&self, n: usize) -> Option<usize> {
+        Some(match &self.indexes {
             Indexes::Plain => n,
             Indexes::Constant => 0,
             Indexes::Dictionary(indexes) => *indexes.get(n)? as usize,
-        };
-        self.entry(index)
+        })
     }
 
     /// The index of the entry of each of its `count` values.

@@ -1,7 +1,10 @@
 //! The versions of the page format.
 
-use super::EncodedPage;
+use std::collections::BTreeMap;
+
+use super::error::corrupt;
 use super::layout::version_of;
+use super::{EncodedPage, PageBuilder, PageError, PageReader, PageSpan, read_context};
 
 /// A page has the lowest version that can express it, so most pages have the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -27,5 +30,27 @@ impl EncodedPage {
     #[must_use]
     pub fn version(&self) -> PageVersion {
         version_of(&self.bytes).unwrap_or_default()
+    }
+
+    /// Rebuilds its spans, and encodes them for a node that knows no version after `newest`.
+    pub(crate) fn up_to(&self, newest: PageVersion) -> Result<Self, PageError> {
+        let contexts = self.contexts.iter();
+        let contexts = BTreeMap::from_iter(contexts.map(|it| (it.hash, read_context(&it.bytes))));
+        let mut spans = Vec::new();
+        let fragments = Vec::from_iter(&self.fragments);
+        PageReader::open(&self.bytes)?.visit_all(&fragments, &mut |at, span| {
+            spans.push((at, span.context, span.span.to_vec()));
+        })?;
+        let mut builder = PageBuilder::up_to(newest);
+        for (at, context, span) in &spans {
+            let context = contexts.get(context).copied().flatten();
+            let (fragment, context) = fragments.get(*at).zip(context).ok_or(corrupt("resource"))?;
+            let pushed = builder.push(fragment.head, &[PageSpan { context, span }]);
+            pushed.map_err(|full| PageError::Source(full.into()))?;
+        }
+        let page = builder
+            .finish()
+            .map_err(|it| PageError::Source(it.into()))?;
+        page.ok_or_else(|| corrupt("fragments"))
     }
 }

@@ -1,34 +1,21 @@
 //! Exports fragments for the block of another node.
 
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
 use foldhash::fast::FixedState;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashSet;
 use redb::{ReadableTable, ReadableTableMetadata};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::varint::put_varint;
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::packed::page_of;
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
-use crate::block::limits::{EXPORT_BYTES, EXPORT_PAGES, SUMMARY_BATCH};
+use crate::block::limits::{EXPORT_BYTES, EXPORT_PAGES};
 use crate::block::read::stored_page;
-use crate::block::read::stored_page::{
-    count_spans, page_error, page_spans, read_fragments, read_resource,
-};
+use crate::block::read::stored_page::{contexts_in, page_error, read_resource};
 use crate::block::schema::{PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
-use crate::block::summaries::{self, Batch};
-use crate::block::write::commit::{BlockWrite, Key, only_fragments};
-use crate::page::{
-    ContextHash, Digest, EncodedPage, FragmentHead, KnownDigest, PageBuilder, PageBytes,
-    PageReader, PageVersion, PlacedFragment, StoredContext,
-};
-use crate::wire::{Wire, put_bytes};
-
-const VERSION: u8 = 1;
+use crate::block::write::commit::{BlockWrite, Key};
+use crate::page::{EncodedPage, FragmentHead, PageBytes, PageMerger, PageReader, PlacedFragment};
 
 /// The position after the pages that were already read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -57,18 +44,14 @@ pub struct BlockExport {
 /// Selects the fragments to export.
 pub type Wanted<'a> = &'a dyn Fn(&FragmentHead) -> bool;
 
-/// Collects fragments of one tenant: whole pages, and one that is built from the fragments of others.
+/// Collects fragments of one tenant: whole pages, and pages that are built from the fragments of others.
 pub(crate) struct ExportBuilder {
     from: NodeId,
     tenant: Option<u16>,
-    builder: PageBuilder,
-    /// The id of each fragment in it with the hashes of its spans. A fragment gets the same id as a copy of it that has come back
-    /// to this node.
-    spans: HashSet<(Key, u64), FixedState>,
-    /// The pages that are exported as they are, except for the ids of their fragments.
-    whole: Vec<EncodedPage>,
-    /// The ids of the fragments so far, and whether each is on such a page.
-    fragments: HashMap<Key, bool, FixedState>,
+    pages: Vec<EncodedPage>,
+    merger: PageMerger,
+    /// The ids of the fragments so far. A fragment gets the same id as a copy of it that has come back to this node.
+    fragments: HashSet<Key, FixedState>,
     summaries: Vec<TraceSummary>,
     pages_read: u64,
 }
@@ -78,18 +61,24 @@ impl ExportBuilder {
         Self {
             from,
             tenant: None,
-            builder: PageBuilder::new(),
-            spans: HashSet::default(),
-            whole: Vec::new(),
-            fragments: HashMap::default(),
+            pages: Vec::new(),
+            merger: PageMerger::default(),
+            fragments: HashSet::default(),
             summaries: Vec::new(),
             pages_read: 0,
         }
     }
 
-    fn bytes(&self) -> usize {
-        let whole = self.whole.iter().map(|page| page.bytes.len());
-        self.builder.span_bytes() + whole.sum::<usize>()
+    /// Whether the next page belongs to the next part.
+    pub(crate) fn is_full(&self) -> bool {
+        let bytes: usize = self.pages.iter().map(|page| page.bytes.len()).sum();
+        bytes >= EXPORT_BYTES || self.pages_read >= EXPORT_PAGES as u64
+    }
+
+    fn finish_page(&mut self) -> Result<(), BlockError> {
+        self.pages
+            .extend(std::mem::take(&mut self.merger).finish()?);
+        Ok(())
     }
 
     pub(crate) fn finish(
@@ -98,12 +87,12 @@ impl ExportBuilder {
         bucket: Bucket,
         next: Option<PagePlace>,
     ) -> Result<BlockExport, BlockError> {
-        let page = self.builder.finish()?;
+        self.finish_page()?;
         let name = self.tenant.map(|tenant| tenant_name(view, tenant));
         let write = name.transpose()?.map(|tenant| BlockWrite {
             bucket,
             tenant,
-            pages: self.whole.into_iter().chain(page).collect(),
+            pages: self.pages,
             summaries: self.summaries,
         });
         Ok(BlockExport {
@@ -143,70 +132,24 @@ impl BlockStore {
             let (mut last, mut order) = (after, KeyOrder::of_table("list of pages"));
             let mut next = None;
             let first = (after.tenant, after.page.saturating_add(1));
-            for (row, read) in view.table(PAGES)?.range(first..)?.zip(0..) {
-                let (key, row) = row?;
-                let ((tenant, page), (_, length, ..)) = (key.value(), row.value());
+            for row in view.table(PAGES)?.range(first..)? {
+                let (tenant, page) = row?.0.value();
                 order.check((tenant, page), (tenant, page) >= first)?;
-                let is_full =
-                    export.tenant.is_some_and(|current| current != tenant) || read >= EXPORT_PAGES;
-                let place = (tenant, page);
-                let is_added = !is_full
-                    && export.bytes() < EXPORT_BYTES
-                    && (self.add_whole_page(
-                        &view,
-                        &mut export,
-                        bucket,
-                        (place, length),
-                        wanted,
-                    )? || self
-                        .add_page(&view, &mut export, bucket, place, wanted, |_| false)?);
-                if !is_added {
+                if export.is_full() || export.tenant.is_some_and(|current| current != tenant) {
                     next = Some(last);
                     break;
                 }
+                self.add_page(&view, &mut export, bucket, (tenant, page), wanted, |_| {
+                    false
+                })?;
                 last = PagePlace { tenant, page };
-                export.pages_read += 1;
             }
             export.finish(&view, bucket, next)
         })
     }
 
-    /// Adds a page without decoding its spans. Returns false unless all its fragments are wanted and new.
-    fn add_whole_page(
-        &self,
-        view: &View,
-        export: &mut ExportBuilder,
-        bucket: Bucket,
-        ((tenant, page), length): ((u16, u64), u32),
-        wanted: Wanted<'_>,
-    ) -> Result<bool, BlockError> {
-        let source = stored_page(view, tenant, page)?;
-        if count_spans(&source, &|fragment| !wanted(&fragment.head)) != Some(0) {
-            return Ok(false);
-        }
-        let stored = whole_page(view, bucket, (tenant, page), length)?;
-        let Some(copy) = stored.renumbered(|id| id.copied_from(export.from)) else {
-            return Ok(false);
-        };
-        let mut keys = copy.fragments.iter().map(|fragment| fragment.head.key());
-        if keys.any(|key| export.fragments.contains_key(&key)) {
-            return Ok(false);
-        }
-        for (stored, copy) in stored.fragments.iter().zip(&copy.fragments) {
-            let summary = self.summary_of_fragment(view, bucket, tenant, stored)?;
-            export.summaries.extend(summary.map(|summary| TraceSummary {
-                fragment: copy.head.fragment,
-                ..summary
-            }));
-            export.fragments.insert(copy.head.key(), true);
-        }
-        export.tenant = Some(tenant);
-        export.whole.push(copy);
-        Ok(true)
-    }
-
-    /// Adds the wanted fragments of a page; returns false when they do not fit. Pages and summaries that fail with an
-    /// error for which `skipped` returns true are left out.
+    /// Adds the wanted fragments of a page. After an error, none was added. A fragment is left out if its summary fails with
+    /// an error for which `skipped` returns true.
     pub(crate) fn add_page(
         &self,
         view: &View,
@@ -215,48 +158,55 @@ impl BlockStore {
         (tenant, page): (u16, u64),
         wanted: Wanted<'_>,
         skipped: fn(&BlockError) -> bool,
-    ) -> Result<bool, BlockError> {
-        let wanted = |fragment: &PlacedFragment| wanted(&fragment.head);
-        let source = stored_page(view, tenant, page)?;
-        let has = export.builder.span_count() as usize;
-        let is_large = export.builder.span_bytes() >= EXPORT_BYTES;
-        // Counted before the spans are decompressed, because they may belong to the next part.
-        let spans = count_spans(&source, &wanted).unwrap_or(0);
-        if has > 0 && (is_large || has + spans > self.options.full_page_spans as usize) {
-            return Ok(false);
-        }
-        let read = read_fragments(&source, &view.table(RESOURCES)?, &wanted);
-        let damage = corrupt("page that is to be copied");
-        let read = match read {
-            Some(read) => read,
-            None if skipped(&damage) => return Ok(true),
-            None => return Err(damage),
-        };
-        for (fragment, spans) in &read {
-            let copy = fragment.head.fragment.copied_from(export.from);
-            let copy = copy.ok_or_else(|| corrupt("number of a fragment, too large for a copy"))?;
-            let head = FragmentHead {
-                fragment: copy,
-                ..fragment.head
-            };
-            if *export.fragments.entry(head.key()).or_insert(false) {
+    ) -> Result<(), BlockError> {
+        export.pages_read += 1;
+        let (source, failed) = (stored_page(view, tenant, page)?, page_error(bucket, page));
+        let mut reader = PageReader::open(&source).map_err(&failed)?;
+        let stored = reader.fragments().map_err(&failed)?;
+        let (mut copies, mut summaries) = (Vec::new(), Vec::new());
+        let mut ids = HashSet::with_hasher(FixedState::default());
+        for fragment in stored.iter().filter(|fragment| wanted(&fragment.head)) {
+            let (mut copy, id) = (*fragment, fragment.head.fragment.copied_from(export.from));
+            let id = id.ok_or_else(|| corrupt("number of a fragment, too large for a copy"))?;
+            copy.head.fragment = id;
+            if export.fragments.contains(&copy.head.key()) || ids.contains(&copy.head.key()) {
                 continue;
             }
-            // Read before adding the spans: without its summary, search would not find the fragment.
+            // Without its summary, search would not find the fragment.
             let summary = match self.summary_of_fragment(view, bucket, tenant, fragment) {
                 Err(error) if skipped(&error) => continue,
                 summary => summary?,
             };
-            let mut spans = page_spans(spans)?;
-            spans.retain(|span| export.spans.insert((head.key(), xxh3_64(span.span))));
-            export.builder.push(head, &spans)?;
-            export.tenant = Some(tenant);
-            export.summaries.extend(summary.map(|summary| TraceSummary {
-                fragment: copy,
+            summaries.extend(summary.map(|summary| TraceSummary {
+                fragment: id,
                 ..summary
             }));
+            ids.insert(copy.head.key());
+            copies.push(copy);
         }
-        Ok(true)
+        if copies.is_empty() {
+            return Ok(());
+        }
+        // A page whose marks are damaged fails here, and is then read column by column.
+        let whole =
+            (copies.len() == stored.len()).then(|| whole_page(view, bucket, (tenant, page)));
+        if let Some(whole) = whole.and_then(|whole| whole.ok()?.renumbered(&copies)) {
+            export.pages.push(whole);
+        } else {
+            let spans: usize = copies.iter().map(|copy| copy.rows as usize).sum();
+            let fits = export.merger.span_count() + spans <= self.options.full_page_spans as usize;
+            if !fits || !export.merger.has_room_for(&reader) {
+                export.finish_page()?;
+            }
+            let resources = view.table(RESOURCES)?;
+            let contexts = contexts_in(&resources, tenant);
+            let added = export.merger.add(&mut reader, &copies, &contexts);
+            added.map_err(&failed)?;
+        }
+        export.tenant = Some(tenant);
+        export.fragments.extend(ids);
+        export.summaries.append(&mut summaries);
+        Ok(())
     }
 
     pub(super) fn summary_of_fragment(
@@ -277,15 +227,18 @@ impl BlockStore {
     }
 }
 
-/// A verified page of this length, with its resources and scopes.
+/// A verified page, with its resources and scopes.
 pub(super) fn whole_page(
     view: &View,
     bucket: Bucket,
     (tenant, page): (u16, u64),
-    length: u32,
 ) -> Result<EncodedPage, BlockError> {
     let (source, failed) = (stored_page(view, tenant, page)?, page_error(bucket, page));
-    let bytes = source.read(0, length as usize).map_err(&failed)?;
+    let length = PageReader::open(&source)
+        .map_err(&failed)?
+        .head
+        .disk_bytes();
+    let bytes = source.read(0, length).map_err(&failed)?;
     let mut reader = PageReader::open(&bytes).map_err(&failed)?;
     reader.verify().map_err(&failed)?;
     let (resources, mut contexts) = (view.table(RESOURCES)?, Vec::new());
@@ -304,141 +257,4 @@ pub(crate) fn tenant_name(view: &View, number: u16) -> Result<TenantId, BlockErr
         }
     }
     Err(corrupt("tenant"))
-}
-
-impl BlockWrite {
-    /// The same spans for a node that reads no page version after `newest`. Newer pages are encoded again.
-    ///
-    /// # Errors
-    /// When a page is malformed, or memory is short.
-    pub fn up_to(mut self, newest: PageVersion) -> Result<Self, BlockError> {
-        for page in self.pages.iter_mut().filter(|page| page.version() > newest) {
-            *page = only_fragments(page, &page.fragments, newest)?;
-        }
-        Ok(self)
-    }
-
-    /// Derives now what a commit stores beside each page, so that other commits need not wait for that.
-    pub fn prepare(&mut self) {
-        for page in &mut self.pages {
-            page.digest = Digest::of(page).map(Into::into).unwrap_or_default();
-        }
-    }
-
-    /// The form in which it goes to another node: docs/internals/formats.md, Block.
-    ///
-    /// # Errors
-    /// When zstd fails, which means that memory is short.
-    pub fn pack(&self) -> std::io::Result<Bytes> {
-        let mut out = vec![VERSION];
-        put_varint(&mut out, u64::from(self.bucket.0));
-        put_bytes(&mut out, self.tenant.as_str().as_bytes());
-        put_varint(&mut out, self.pages.len() as u64);
-        for page in &self.pages {
-            put_bytes(&mut out, &page.bytes);
-            put_varint(&mut out, page.contexts.len() as u64);
-            for context in &page.contexts {
-                put_bytes(&mut out, &context.bytes);
-            }
-        }
-        let summaries: Vec<&TraceSummary> = self.summaries.iter().collect();
-        put_varint(&mut out, summaries.len().div_ceil(SUMMARY_BATCH) as u64);
-        for batch in summaries.chunks(SUMMARY_BATCH) {
-            put_bytes(&mut out, &summaries::encode(&self.tenant, batch)?);
-        }
-        let checksum = xxh3_64(&out);
-        out.extend_from_slice(&checksum.to_le_bytes());
-        Ok(out.into())
-    }
-
-    /// Decodes the output of [`Self::pack`].
-    ///
-    /// # Errors
-    /// When the bytes are malformed or inconsistent.
-    pub fn unpack(packed: &Bytes) -> Result<Self, BlockError> {
-        let (covered, checksum) = packed.split_last_chunk::<8>().ok_or_else(malformed)?;
-        if xxh3_64(covered) != u64::from_le_bytes(*checksum) {
-            return Err(malformed());
-        }
-        let mut wire = Wire::new(covered);
-        let write = Self::read(&mut wire, packed)?;
-        if wire.is_empty() {
-            Ok(write)
-        } else {
-            Err(malformed())
-        }
-    }
-
-    fn read(wire: &mut Wire<'_>, packed: &Bytes) -> Result<Self, BlockError> {
-        if wire.byte() != Some(VERSION) {
-            return Err(malformed());
-        }
-        let bucket = wire.minimal_varint().and_then(|it| u32::try_from(it).ok());
-        let bucket = Bucket(bucket.ok_or_else(malformed)?);
-        let name = std::str::from_utf8(piece(wire)?).map_err(|_| malformed())?;
-        let tenant: TenantId = name.parse().map_err(|_| malformed())?;
-        let mut pages = Vec::new();
-        for _ in 0..wire.minimal_varint().ok_or_else(malformed)? {
-            let bytes = packed.slice_ref(piece(wire)?);
-            let mut contexts = Vec::new();
-            for _ in 0..wire.minimal_varint().ok_or_else(malformed)? {
-                contexts.push(packed.slice_ref(piece(wire)?));
-            }
-            pages.push(page_of(bytes, contexts)?);
-        }
-        let mut summaries = Vec::new();
-        for _ in 0..wire.minimal_varint().ok_or_else(malformed)? {
-            let batch = Batch::open(piece(wire)?, bucket).ok_or_else(malformed)?;
-            for number in 0..batch.len() {
-                let summary = batch.summary(number).ok_or_else(malformed)?;
-                if summary.tenant != tenant {
-                    return Err(malformed());
-                }
-                summaries.push(summary);
-            }
-        }
-        Ok(Self {
-            bucket,
-            tenant,
-            pages,
-            summaries,
-        })
-    }
-}
-
-fn malformed() -> BlockError {
-    corrupt("fragments of another node")
-}
-
-fn piece<'a>(wire: &mut Wire<'a>) -> Result<&'a [u8], BlockError> {
-    wire.minimal_bytes().ok_or_else(malformed)
-}
-
-/// A page that another node built, with the resources and scopes that it refers to.
-pub(crate) fn page_of(bytes: Bytes, contexts: Vec<Bytes>) -> Result<EncodedPage, BlockError> {
-    let invalid = |_| malformed();
-    let contexts = contexts.into_iter().map(|bytes| StoredContext {
-        hash: ContextHash::of(&bytes),
-        bytes,
-    });
-    let contexts: Vec<StoredContext> = contexts.collect();
-    let known: BTreeSet<_> = contexts.iter().map(|context| context.hash).collect();
-    let mut reader = PageReader::open(&bytes).map_err(invalid)?;
-    let fragments = reader.fragments().map_err(invalid)?;
-    let mut named = reader.contexts().map_err(invalid)?.iter();
-    if !named.all(|hash| known.contains(hash)) {
-        return Err(malformed());
-    }
-    let (min_start, max_start) = reader.starts();
-    let span_count = reader.span_count();
-    drop(reader);
-    Ok(EncodedPage {
-        bytes,
-        fragments,
-        contexts,
-        min_start,
-        max_start,
-        span_count,
-        digest: KnownDigest::default(),
-    })
 }

@@ -1,12 +1,14 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
 
 use proptest::prelude::*;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, SpanId, UnixNanos};
 use spandrel_model::otlp::RawContext;
 
-use crate::block::block_test::{fetch, open, page, spans, summary, tenant, trace};
+use crate::block::block_test::{self, DIR, fetch, open, page, spans, summary, tenant, trace};
 use crate::block::*;
 use crate::disk::SimulatedDisk;
 use crate::page::{FragmentHead, PageReader};
@@ -144,6 +146,33 @@ fn a_page_whose_fragments_are_all_wanted_only_gets_new_ids() {
     // The marks of the target must be found behind the columns.
     let again = target.export(BUCKET, &|_| true, NodeId(6), PagePlace::default());
     assert_eq!(again.unwrap().write.unwrap().pages, copy.pages);
+}
+
+/// A part had one page of spans, so that the other node made a commit for each.
+#[test]
+fn the_wanted_fragments_of_several_pages_fill_the_pages_of_one_part() {
+    let options = BlockOptions {
+        full_page_spans: 120,
+        ..BlockOptions::default()
+    };
+    let source =
+        BlockStore::open(Arc::new(SimulatedDisk::new(1)), Path::new(DIR), options).unwrap();
+    for first in (0..240).step_by(40) {
+        source.commit(&write("a", first..first + 40)).unwrap();
+    }
+    let wanted = |head: &FragmentHead| head.shard < ShardId(4);
+    let part = source.export(BUCKET, &wanted, NodeId(5), PagePlace::default());
+    let part = part.unwrap();
+    assert_eq!(part.next, None);
+    let copy = part.write.unwrap();
+    let spans = copy.pages.iter().map(|page| page.span_count);
+    assert_eq!(Vec::from_iter(spans), [120; 3]);
+    let target = open(&SimulatedDisk::new(2), 1);
+    target.commit(&copy).unwrap();
+    for number in 0..240 {
+        let expected = (number % 8 < 4).then(|| block_test::spans(number));
+        assert_eq!(fetch(&target, "a", number), expected.unwrap_or_default());
+    }
 }
 
 /// Every block was asked about every trace of a copy.

@@ -18,7 +18,6 @@ use crate::block::read::stored_page;
 use crate::block::read::stored_page::page_error;
 use crate::block::schema::{Meta, PAGES, TENANTS};
 use crate::block::store::{BlockInfo, BlockStore};
-use crate::block::write::commit::only_fragments;
 use crate::page::{EncodedPage, PageReader, PlacedFragment};
 
 /// The state of a block. It differs after every change of the block's spans.
@@ -197,7 +196,7 @@ impl FrozenBlock {
         self.tenants.get(tenant).ok_or_else(|| corrupt("tenant"))
     }
 
-    /// A verified page with the fragments of some shards; `None` if it has none. It is encoded again only if it has
+    /// A verified page with the fragments of some shards; `None` if it has none. It is built again only if it has
     /// other fragments too.
     pub(crate) fn page(
         &self,
@@ -210,12 +209,11 @@ impl FrozenBlock {
             if wanted.is_empty() {
                 return Ok(None);
             }
-            let length = tenant.pages.get(&page).copied().unwrap_or(0);
-            let whole = whole_page(&self.view, self.bucket, (tenant.number, page), length)?;
+            let whole = whole_page(&self.view, self.bucket, (tenant.number, page))?;
             if wanted.len() == whole.fragments.len() {
                 return Ok(Some(whole));
             }
-            let mut part = only_fragments(&whole, &wanted, whole.version())?;
+            let mut part = whole.only(&wanted).map_err(&failed)?;
             let marks = PageReader::open(&whole.bytes).and_then(|mut reader| reader.marks());
             if let Some(marks) = marks.map_err(&failed)? {
                 let keys = whole.fragments.iter().map(|fragment| fragment.head.key());

@@ -297,14 +297,15 @@ impl BlockStore {
             let mut last = after;
             let mut next = None;
             let behind = pages.range(after.page.saturating_add(1)..);
-            for (page, read) in behind.copied().zip(0..) {
-                let place = (tenant, page);
-                let is_full = read >= EXPORT_PAGES;
-                if is_full
-                    || !self.add_page(&view, &mut export, bucket, place, &wanted, is_damaged)?
-                {
+            for &page in behind {
+                if export.is_full() {
                     next = Some(last);
                     break;
+                }
+                let place = (tenant, page);
+                match self.add_page(&view, &mut export, bucket, place, &wanted, is_damaged) {
+                    Err(error) if error.is_damage() => {}
+                    added => added?,
                 }
                 last = PagePlace { tenant, page };
             }

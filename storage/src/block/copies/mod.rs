@@ -7,3 +7,4 @@ pub(crate) mod frozen;
 pub(crate) mod inventory;
 #[cfg(test)]
 mod inventory_test;
+pub(crate) mod packed;

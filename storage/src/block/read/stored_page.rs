@@ -1,8 +1,6 @@
 //! Reads a page from its chunks.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,10 +11,7 @@ use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::CHUNK_BYTES;
 use crate::block::schema::resource_key;
 use crate::byte_cache::ByteCache;
-use crate::page::{
-    ContextHash, CorruptPage, PageBytes, PageError, PagePart, PageReader, PageSpan, PlacedFragment,
-    RebuiltSpan, Unpacked, read_context,
-};
+use crate::page::{ContextHash, CorruptPage, PageBytes, PageError, PagePart, Unpacked};
 
 /// The chunks of one page, read on demand.
 pub(crate) struct StoredPage<'a, T> {
@@ -145,57 +140,16 @@ pub(crate) fn read_resource(
     }
 }
 
-/// A fragment with its spans: for each the resource and scope, and the message.
-pub(crate) type ReadFragment = (PlacedFragment, Vec<(Vec<u8>, Vec<u8>)>);
-
-/// The number of spans in the `wanted` fragments of a page; `None` when the list of fragments is corrupt.
-pub(crate) fn count_spans(
-    source: &dyn PageBytes,
-    wanted: &dyn Fn(&PlacedFragment) -> bool,
-) -> Option<usize> {
-    let fragments = PageReader::open(source).ok()?.fragments().ok()?;
-    let wanted = fragments.iter().filter(|fragment| wanted(fragment));
-    Some(wanted.map(|fragment| fragment.rows as usize).sum())
-}
-
-/// The `wanted` fragments of a page; `None` when the page is corrupt.
-pub(crate) fn read_fragments<T: ReadableTable<(u16, u64, u32), &'static [u8]>>(
-    source: &StoredPage<'_, T>,
+/// [`read_resource`] for the readers of pages.
+pub(crate) fn contexts_in(
     resources: &impl ReadableTable<&'static [u8; 18], &'static [u8]>,
-    wanted: &dyn Fn(&PlacedFragment) -> bool,
-) -> Option<Vec<ReadFragment>> {
-    let mut reader = PageReader::open(source).ok()?;
-    let fragments = reader.fragments().ok()?;
-    let wanted: Vec<&PlacedFragment> = fragments.iter().filter(|one| wanted(one)).collect();
-    let mut contexts = BTreeMap::new();
-    for fragment in &wanted {
-        for hash in reader.contexts_of(fragment).ok()? {
-            if let Entry::Vacant(place) = contexts.entry(hash) {
-                place.insert(read_resource(resources, source.tenant, hash).ok()?);
-            }
-        }
+    tenant: u16,
+) -> impl Fn(ContextHash) -> Result<Bytes, PageError> {
+    move |hash| match read_resource(resources, tenant, hash) {
+        Ok(bytes) => Ok(bytes.into()),
+        Err(BlockError::Corrupt { part }) => Err(CorruptPage { part }.into()),
+        Err(error) => Err(PageError::Source(error.into())),
     }
-    let with_room = wanted
-        .iter()
-        .map(|fragment| (**fragment, Vec::with_capacity(fragment.rows as usize)));
-    let mut read: Vec<ReadFragment> = with_room.collect();
-    let mut keep = |at: usize, span: RebuiltSpan<'_>| {
-        let context = contexts.get(&span.context).cloned().unwrap_or_default();
-        if let Some((_, spans)) = read.get_mut(at) {
-            spans.push((context, span.span.to_vec()));
-        }
-    };
-    reader.visit_all(&wanted, &mut keep).ok()?;
-    Some(read)
-}
-
-/// Converts spans to the input of a page builder.
-pub(crate) fn page_spans(spans: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<PageSpan<'_>>, BlockError> {
-    let spans = spans.iter().map(|(context, span)| {
-        let context = read_context(context).ok_or_else(|| corrupt("resource"))?;
-        Ok(PageSpan { context, span })
-    });
-    spans.collect()
 }
 
 /// Adds the page to an error.

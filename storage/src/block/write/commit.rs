@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use redb::{Durability, ReadableTable, WriteTransaction};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
@@ -20,10 +19,7 @@ use crate::block::schema::{
     locator_key, resource_key,
 };
 use crate::block::summaries;
-use crate::page::{
-    EncodedPage, PageBuilder, PageReader, PageSpan, PageVersion, PlacedFragment, RebuiltSpan,
-    read_context,
-};
+use crate::page::{EncodedPage, PlacedFragment};
 
 /// The data that one transaction adds to a block.
 #[derive(Debug, Clone)]
@@ -169,7 +165,8 @@ pub(crate) fn apply(
             0 => continue,
             all if all == page.fragments.len() => page,
             _ => {
-                stripped = only_fragments(page, &new_fragments, PageVersion::default())?;
+                let invalid = |_| BlockError::Invalid { part: "page" };
+                stripped = page.only(&new_fragments).map_err(invalid)?;
                 &stripped
             }
         };
@@ -290,44 +287,6 @@ fn new_fragments(
         }
     }
     Ok(new_fragments)
-}
-
-/// A copy of the page with only some of its fragments, in a version up to `newest`.
-pub(crate) fn only_fragments(
-    page: &EncodedPage,
-    wanted: &[PlacedFragment],
-    newest: PageVersion,
-) -> Result<EncodedPage, BlockError> {
-    let mut builder = PageBuilder::up_to(newest);
-    let contexts: BTreeMap<_, &Bytes> = page
-        .contexts
-        .iter()
-        .map(|context| (context.hash, &context.bytes))
-        .collect();
-    let invalid = |_| BlockError::Invalid { part: "page" };
-    let mut reader = PageReader::open(&page.bytes).map_err(invalid)?;
-    let mut spans = vec![Vec::new(); wanted.len()];
-    let mut keep = |at: usize, span: RebuiltSpan<'_>| {
-        if let Some(spans) = spans.get_mut(at) {
-            spans.push((span.context, span.span.to_vec()));
-        }
-    };
-    let fragments: Vec<&PlacedFragment> = wanted.iter().collect();
-    reader.visit_all(&fragments, &mut keep).map_err(invalid)?;
-    for (fragment, spans) in wanted.iter().zip(&spans) {
-        let mut page_spans = Vec::with_capacity(spans.len());
-        for (context, span) in spans {
-            let stored = contexts.get(context).and_then(|bytes| read_context(bytes));
-            page_spans.push(PageSpan {
-                context: stored.ok_or(BlockError::Invalid { part: "resource" })?,
-                span,
-            });
-        }
-        builder.push(fragment.head, &page_spans)?;
-    }
-    builder
-        .finish()?
-        .ok_or(BlockError::Invalid { part: "page" })
 }
 
 /// Writes the chunks, the directory row, the digest and the resources of a page.

@@ -14,12 +14,10 @@ use crate::block::filter::encode_row;
 use crate::block::limits::SEAL_STEP_PAGES;
 use crate::block::locators::{Changes, Locators};
 use crate::block::open_files::Purpose;
-use crate::block::read::stored_page::{
-    ReadFragment, StoredPage, page_spans, read_fragments, remove_chunks,
-};
+use crate::block::read::stored_page::{StoredPage, contexts_in, remove_chunks};
 use crate::block::schema::{BOUNDS, CHUNKS, FILTER, Meta, PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
-use crate::page::{EncodedPage, PageBuilder};
+use crate::page::{EncodedPage, PageMerger, PageReader};
 
 /// A page with less than this fraction (1 / n) of a full page's spans is rewritten.
 const SMALL_PART: u32 = 2;
@@ -78,7 +76,6 @@ impl BlockStore {
                     transaction: &transaction,
                     locators: view.locators()?,
                     tenant,
-                    builder: PageBuilder::new(),
                     meta: commit::get_meta(&transaction)?,
                     moved: Changes::new(),
                 };
@@ -166,18 +163,25 @@ struct Merger<'a> {
     transaction: &'a WriteTransaction,
     locators: &'a Locators,
     tenant: u16,
-    builder: PageBuilder,
     meta: Meta,
     /// The new locators of the fragments of the merged pages.
     moved: Changes,
 }
 
 impl Merger<'_> {
-    /// Replaces some pages by one.
-    fn merge(&mut self, pages: &[u64]) -> Result<(), BlockError> {
-        let mut read = Vec::new();
+    /// Replaces some pages by one, or by several if their keys or bytes do not fit in one.
+    fn merge(&mut self, mut pages: &[u64]) -> Result<(), BlockError> {
+        while pages.len() > 1 {
+            self.merge_first(&mut pages)?;
+        }
+        Ok(())
+    }
+
+    /// Takes as many of the first pages as fit in one, and replaces them by that.
+    fn merge_first(&mut self, pages: &mut &[u64]) -> Result<(), BlockError> {
+        let (mut merger, mut merged) = (PageMerger::default(), Vec::new());
         let mut marks = Some(Marks::default());
-        for &page in pages {
+        while let Some((&page, rest)) = pages.split_first() {
             let source = StoredPage {
                 chunks: self.transaction.open_table(CHUNKS)?,
                 tenant: self.tenant,
@@ -186,37 +190,40 @@ impl Merger<'_> {
                 last: None.into(),
             };
             let resources = self.transaction.open_table(RESOURCES)?;
-            match read_fragments(&source, &resources, &|_| true) {
-                Some(fragments) => {
+            let added = match PageReader::open(&source) {
+                Ok(reader) if !merger.has_room_for(&reader) => break,
+                reader => reader.and_then(|mut reader| {
+                    let fragments = reader.fragments()?;
+                    merger.add(
+                        &mut reader,
+                        &fragments,
+                        &contexts_in(&resources, self.tenant),
+                    )
+                }),
+            };
+            match added {
+                Ok(()) => {
                     marks = marks.and_then(|marks| marks.and_those_of(&source));
-                    read.push((page, fragments));
+                    merged.push(page);
                 }
-                None => tracing::error!(page, "leaving a corrupt page unchanged"),
+                Err(error) => tracing::error!(page, %error, "leaving a corrupt page unchanged"),
             }
+            *pages = rest;
         }
-        if read.len() < 2 {
+        if merged.len() < 2 {
             return Ok(());
         }
-        for (_, fragments) in &read {
-            for (fragment, spans) in fragments {
-                self.builder.push(fragment.head, &page_spans(spans)?)?;
-            }
-        }
-        let Some(page) = self.builder.finish()? else {
+        let Some(page) = merger.finish()? else {
             return Ok(());
         };
         let page = match marks {
             Some(marks) => marks.add_to(&page)?,
             None => page,
         };
-        self.replace(&read, &page)
+        self.replace(&merged, &page)
     }
 
-    fn replace(
-        &mut self,
-        old: &[(u64, Vec<ReadFragment>)],
-        page: &EncodedPage,
-    ) -> Result<(), BlockError> {
+    fn replace(&mut self, old: &[u64], page: &EncodedPage) -> Result<(), BlockError> {
         let (transaction, tenant) = (self.transaction, self.tenant);
         let mut sequences: BTreeMap<Key, u64> = BTreeMap::new();
         for fragment in &page.fragments {
@@ -229,7 +236,7 @@ impl Merger<'_> {
         {
             let mut chunks = transaction.open_table(CHUNKS)?;
             let mut pages = transaction.open_table(PAGES)?;
-            for (page, _) in old {
+            for page in old {
                 remove_chunks(&mut chunks, (tenant, *page))?;
                 transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
                 remove_sums(transaction, (tenant, *page))?;

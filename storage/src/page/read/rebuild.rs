@@ -9,11 +9,10 @@ use spandrel_model::varint::{put_varint, unzigzag, varint_len};
 use super::reader::PageReader;
 use crate::page::context::ContextHash;
 use crate::page::error::{PageError, corrupt};
-use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
+use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind, value_column};
 use crate::page::search::presence::presence;
 use crate::page::values::Values;
 use crate::page::write::builder::PlacedFragment;
-use crate::page::write::encoder::value_column;
 use crate::wire::{Wire, put_bytes};
 
 /// A span of a page.

@@ -7,10 +7,9 @@ use spandrel_model::evaluate::{KeySizes, Nested};
 use super::reader::{PageReader, Rows};
 use super::rebuild::{attribute_lengths, bytes_field_len};
 use crate::page::error::{PageError, corrupt};
-use crate::page::field::{self, FIRST_ATTRIBUTE, Step};
+use crate::page::field::{self, FIRST_ATTRIBUTE, Step, value_column};
 use crate::page::layout::Head;
 use crate::page::values::Values;
-use crate::page::write::encoder::value_column;
 
 /// One field of a span's message.
 struct SizedField<'v> {

@@ -244,19 +244,9 @@ impl PageBuilder {
                 }),
             }
         }
-        let hashes: Vec<ContextHash> = self.contexts.iter().map(|context| context.hash).collect();
-        let encoded = self
-            .encoder
-            .encode(&self.arena, &rows, &fragments, &hashes)?;
-        Ok(Some(EncodedPage {
-            bytes: Bytes::from(encoded.bytes),
-            fragments,
-            contexts: std::mem::take(&mut self.contexts),
-            min_start: UnixNanos(encoded.counts.min_start),
-            max_start: UnixNanos(encoded.counts.max_start),
-            span_count: encoded.counts.spans,
-            digest: KnownDigest::default(),
-        }))
+        let contexts = std::mem::take(&mut self.contexts);
+        let page = self.encoder.encode(&self.arena, &rows, fragments, contexts);
+        page.map(Some)
     }
 
     fn clear(&mut self) {
