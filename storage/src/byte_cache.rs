@@ -63,7 +63,7 @@ impl<K: Hash + Ord + Copy, V: Clone> ByteCache<K, V> {
     }
 
     /// Removes all entries whose key `keep` rejects.
-    pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
+    pub fn retain(&mut self, keep: impl Fn(&K) -> bool) {
         for key in self.keys.extract_if(.., |key| !keep(key)) {
             self.bytes -= self.entries.pop(&key).map_or(0, |(_, freed)| freed);
         }

@@ -168,7 +168,7 @@ pub const SMALL_QUERY_REQUESTS: usize = STORE_QUERY_REQUESTS * SMALL_REQUESTS_PE
 pub const SMALL_REQUEST_BYTES: u64 = 128 << 10;
 /// Objects that queries could not read, and that wait for a check. Further ones are noted by a later query.
 pub const MAX_SUSPECT_OBJECTS: usize = 2_000;
-/// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
+/// Least bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
 pub const COLD_CACHE_BYTES: usize = 16 << 20;
 /// Most bytes of a single piece that is cached: a search reads a page again for each group of its candidates.
 pub const MAX_CACHED_PIECE_BYTES: u64 = 4 << 20;

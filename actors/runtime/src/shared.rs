@@ -71,7 +71,7 @@ impl Shared {
         let credit_bytes = pool.capacity();
         Self {
             gauges: Gauges::new(storage.router.shards()),
-            cold: Archives::new(&env, data_dir),
+            cold: Archives::new(&env, data_dir, MemoryBudget { credit_bytes }),
             counts: Counts::new(&env, node, data_dir, &pool),
             flows: FlowInbox::new(pool.capacity()),
             settings: SettingsInForce::new(settings),

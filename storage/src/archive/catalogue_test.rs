@@ -12,6 +12,7 @@ use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 
 use super::archive_test::{Hot, Objects, read};
 use super::head::{HeadFields, Piece, PlacedRun};
+use super::limits::HEAD_CACHE_BYTES;
 use super::{Catalogue, Head, Manifest, Part, names};
 use crate::block::Tally;
 use crate::block::block_test::{tenant, trace};
@@ -25,7 +26,7 @@ const PART_TRACES: u64 = 360;
 const BUCKETS: [u32; 5] = [5, 6, 200, 201, 400];
 
 pub(super) fn catalogue(disk: &SimulatedDisk) -> Catalogue {
-    let catalogue = Catalogue::new(Arc::new(disk.clone()), Path::new(DIR));
+    let catalogue = Catalogue::new(Arc::new(disk.clone()), Path::new(DIR), HEAD_CACHE_BYTES);
     catalogue.open().unwrap();
     catalogue
 }
@@ -353,7 +354,7 @@ fn the_catalogue_of_the_release_answers_without_a_store_wherever_its_upgrade_is_
         let disk = SimulatedDisk::new(operations);
         install(1, &disk);
         disk.fail_power_after(operations);
-        let first = Catalogue::new(Arc::new(disk.clone()), Path::new(DIR));
+        let first = Catalogue::new(Arc::new(disk.clone()), Path::new(DIR), HEAD_CACHE_BYTES);
         let has_ended = first.open().is_ok() && first.update_directory().is_ok();
         drop(first);
         disk.power_loss();

@@ -27,7 +27,7 @@ pub const SMALL_ARCHIVE_PARTS: usize = 2;
 pub const SMALL_TENANT_FACTOR: u64 = 256;
 /// Bytes of the catalogue's page cache.
 pub const CATALOGUE_CACHE_BYTES: usize = 4 << 20;
-/// Bytes of the cache of decoded heads: those of a week, at 300,000 spans an hour.
+/// Least bytes of the cache of decoded heads: those of a week, at 300,000 spans an hour.
 pub const HEAD_CACHE_BYTES: usize = 4 << 20;
 /// Bytes of a decoded head from which on that cache may lose it while it is in use.
 pub const LARGE_HEAD_BYTES: usize = HEAD_CACHE_BYTES / 64;

@@ -23,6 +23,10 @@ pub enum Cache {
     Segments,
     /// The buffers of the connections of exporters.
     Connections,
+    /// What queries have read from the cold store.
+    ArchivePieces,
+    /// The decoded heads of archives.
+    ArchiveHeads,
 }
 
 impl Cache {
@@ -32,9 +36,8 @@ impl Cache {
         match self {
             Self::BlockFilters => 16,
             Self::Connections => 4,
-            Self::BlockPages | Self::Columns => 3,
-            Self::Summaries | Self::Frames => 2,
-            Self::Series | Self::Segments => 1,
+            Self::BlockPages | Self::Columns | Self::Frames | Self::ArchivePieces => 2,
+            Self::Summaries | Self::Series | Self::Segments | Self::ArchiveHeads => 1,
         }
     }
 }
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
     use crate::limits::{DEFAULT_MEMORY_BYTES, MIB, MIN_MEMORY_BYTES};
 
-    const CACHES: [Cache; 8] = [
+    const CACHES: [Cache; 10] = [
         Cache::BlockFilters,
         Cache::BlockPages,
         Cache::Columns,
@@ -126,6 +129,8 @@ mod tests {
         Cache::Series,
         Cache::Segments,
         Cache::Connections,
+        Cache::ArchivePieces,
+        Cache::ArchiveHeads,
     ];
 
     /// The documents and the error message of the setting have these numbers.

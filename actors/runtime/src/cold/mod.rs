@@ -19,9 +19,11 @@ use spandrel_model::settings::{
     ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier, OwnRevisions,
 };
 use spandrel_raft::ClusterState;
+use spandrel_storage::archive::limits::HEAD_CACHE_BYTES;
 use spandrel_storage::archive::{Catalogue, CatalogueHour, Request, RestoredObjects};
 use tokio::sync::{Semaphore, watch};
 
+use crate::budget::memory::{Cache, MemoryBudget};
 use crate::env::Env;
 use crate::env::cold_store::{StoreAddress, StoreError};
 use crate::limits::{SMALL_QUERY_REQUESTS, SMALL_REQUEST_BYTES, SMALL_REQUESTS_PER_REQUEST};
@@ -102,12 +104,13 @@ pub struct Archives {
 }
 
 impl Archives {
-    pub(crate) fn new(env: &Env, data_dir: &Path) -> Self {
+    pub(crate) fn new(env: &Env, data_dir: &Path, memory: MemoryBudget) -> Self {
         let dir = data_dir.join("cold");
+        let head_bytes = memory.grown(Cache::ArchiveHeads, HEAD_CACHE_BYTES);
         Self {
-            catalogue: Catalogue::new(Arc::clone(&env.disk), &dir),
+            catalogue: Catalogue::new(Arc::clone(&env.disk), &dir, head_bytes),
             restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
-            pieces: PieceCache::new(),
+            pieces: PieceCache::new(memory),
             findings: Findings::default(),
             unexamined: Unexamined::default(),
             begun_before: AtomicU32::new(0),

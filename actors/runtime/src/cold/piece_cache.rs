@@ -6,6 +6,7 @@ use spandrel_storage::archive::Request;
 use spandrel_storage::byte_cache::ByteCache;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::budget::memory::{Cache, MemoryBudget};
 use crate::limits::{COLD_CACHE_BYTES, MAX_CACHED_PIECE_BYTES, MAX_CACHED_REQUEST_BYTES};
 
 /// The memory of an entry of the cache besides its piece.
@@ -19,13 +20,14 @@ type PieceKey = (u128, u64);
 pub struct PieceCache(Mutex<ByteCache<PieceKey, Bytes>>);
 
 impl PieceCache {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new(ByteCache::new(COLD_CACHE_BYTES)))
+    pub(super) fn new(memory: MemoryBudget) -> Self {
+        let bytes = memory.grown(Cache::ArchivePieces, COLD_CACHE_BYTES);
+        Self(Mutex::new(ByteCache::new(bytes)))
     }
 
     /// Forgets all pieces, so that the next query reads the store.
     pub fn clear(&self) {
-        *self.0.lock() = ByteCache::new(COLD_CACHE_BYTES);
+        self.0.lock().retain(|_| false);
     }
 
     /// The pieces of a request, if the cache has them all.
@@ -58,5 +60,23 @@ impl PieceCache {
             cache.insert((object, offset), copy, bytes + CACHE_ENTRY_BYTES);
             offset += bytes as u64;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::{DEFAULT_MEMORY_BYTES, MIB};
+
+    #[test]
+    fn a_node_with_more_memory_keeps_more_pieces() {
+        let kept = [DEFAULT_MEMORY_BYTES, 4_096 * MIB].map(|memory_bytes| {
+            let mut cache = PieceCache::new(MemoryBudget::within(memory_bytes))
+                .0
+                .into_inner();
+            (0..40).for_each(|object| cache.insert((object, 0), Bytes::new(), 1 << 20));
+            (0..40).filter_map(|object| cache.get((object, 0))).count()
+        });
+        assert_eq!(kept, [16, 40]);
     }
 }

@@ -23,7 +23,7 @@ use spandrel_model::ids::Bucket;
 
 use super::error::ArchiveError;
 use super::head::Head;
-use super::limits::{CATALOGUE_CACHE_BYTES, HEAD_CACHE_BYTES};
+use super::limits::CATALOGUE_CACHE_BYTES;
 use crate::block::{BlockError, durable};
 use crate::byte_cache::ByteCache;
 use crate::disk::Disk;
@@ -72,13 +72,13 @@ struct Files {
 impl Catalogue {
     /// A closed catalogue. It touches the disk only from [`Self::open`] on.
     #[must_use]
-    pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path, head_cache_bytes: usize) -> Self {
         Self {
             disk,
             dir: dir.to_owned(),
             files: Reopened::closed(),
             hours: Mutex::default(),
-            heads: Mutex::new(ByteCache::new(HEAD_CACHE_BYTES)),
+            heads: Mutex::new(ByteCache::new(head_cache_bytes)),
             large_heads: Mutex::default(),
             directory_work: Mutex::default(),
         }
