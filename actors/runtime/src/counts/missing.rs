@@ -21,7 +21,9 @@ fn reason(cause: GapCause) -> &'static str {
     match cause {
         GapCause::Crashed => "the node ended without saving its last counts",
         GapCause::LostShard => "the node lost the lead of a shard while spans were in flight",
-        GapCause::Disk => "the node could not write its counts, or they were damaged",
+        GapCause::Disk => {
+            "the node could not write its counts, or they were damaged, or a node of version 0.2 has kept the gap without its cause"
+        }
         GapCause::OldVersion => "the node ran version 0.1, which does not count",
         GapCause::Removed => "the node was removed before its last counts were copied",
         GapCause::Unread => {
