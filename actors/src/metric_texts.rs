@@ -52,6 +52,10 @@ const PLAIN: &[(&str, &str)] = &[
         "Unreadable pages that were replaced from another node",
     ),
     (
+        "spandrel_spans_copied_total",
+        "Stored spans that were taken from other nodes in repairs and moves",
+    ),
+    (
         "spandrel_inventory_spans_mended_total",
         "Missing spans that were copied from another node",
     ),

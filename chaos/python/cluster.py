@@ -264,12 +264,16 @@ def replace(arguments, flags, directory):
     took = time.monotonic() - began
     copying = sum(node.cpu_seconds() for node in nodes) - before
     stages = {stage: seconds - stages_before.get(stage, 0) for stage, seconds in stages_of(nodes).items()}
+    copied = sum(sum(node.series("spandrel_spans_copied_total").values()) for node in nodes)
     stop(nodes)
     print(
         f"{arguments.nodes} nodes, {arguments.replication} copies, {spans} spans: taking them took {taking:.1f} s of processor "
         f"time, replacing a node {copying:.1f} s in {took:.0f} s"
     )
     print("  of that: " + ", ".join(f"{stage} {seconds:.2f} s" for stage, seconds in stages.items()))
+    # Spandrel 0.2 does not count them.
+    if copied:
+        print(f"  {copied:.0f} spans were copied, in {stages['copy'] / copied * 1e6:.1f} us each")
 
 
 def main():

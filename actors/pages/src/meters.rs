@@ -27,6 +27,11 @@ pub(crate) fn bucket_compared() {
     counter!("spandrel_inventory_buckets_total").increment(1);
 }
 
+/// Counts spans that this node has taken in a repair or a move.
+pub(crate) fn spans_copied(spans: u64) {
+    counter!("spandrel_spans_copied_total").increment(spans);
+}
+
 /// Counts spans that this node lacked and fetched from another one.
 pub(crate) fn spans_repaired(spans: u64) {
     counter!("spandrel_inventory_spans_mended_total").increment(spans);

@@ -18,6 +18,7 @@ use crate::error::TransferError;
 use crate::limits::{
     COPY_INDEX_WAIT_MS, COPY_MAX_UNINDEXED, COPY_PATIENCE_MS, COPY_RESUME_MS, COPY_RETRY_MS,
 };
+use crate::meters::spans_copied;
 
 /// Number of attempts to record the node as a holder while other nodes change the same entries.
 const MAX_HOLDER_CONFLICTS: usize = 8;
@@ -98,7 +99,7 @@ impl ActiveCopy {
             };
             let bytes = part.len();
             let stored = store_part(shared, bucket, shards, part, BTreeSet::new());
-            stored.await.map(|_| bytes)
+            stored.await.map(spans_copied).map(|()| bytes)
         };
         let (stored, fetched) = futures_util::future::join(store, self.fetch(node, &state)).await;
         let bytes = stored?;
