@@ -22,9 +22,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from nodes import Json, Node, disk_bytes
+from nodes import FAKETIME, Json, Node, disk_bytes
 
-FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1"
 ORDER = re.compile(rb'"key":"app\.order\.id","value":\{"stringValue":"([^"]+)"')
 # A fifth of what a node can take, so that exports show a disturbance and no overload.
 EXPORT_RATE = 15_000

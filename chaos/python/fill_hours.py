@@ -8,9 +8,7 @@ Then start the node on the directory with `--retention 30d`, and ask it by query
 
 import argparse
 
-from nodes import Node
-
-LIBRARY = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
+from nodes import FAKETIME, Node
 
 
 def fill(arguments, hours_ago):
@@ -25,7 +23,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory")
     parser.add_argument("--binary", default="target/release/spandrel")
-    parser.add_argument("--faketime", default=LIBRARY, help="the library that Debian's package faketime installs")
+    parser.add_argument("--faketime", default=FAKETIME, help="the library that Debian's package faketime installs")
     parser.add_argument("--hours", type=int, default=168)
     parser.add_argument("--spans", type=int, default=2_000)
     arguments = parser.parse_args()

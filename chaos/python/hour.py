@@ -12,16 +12,14 @@ from __future__ import annotations
 import argparse
 import json
 import pathlib
-import platform
 import statistics
 import tempfile
 import threading
 import time
 from typing import NamedTuple
 
-from nodes import Json, Node, disk_bytes
+from nodes import FAKETIME, Json, Node, disk_bytes
 
-FAKETIME = pathlib.Path("/usr/lib", f"{platform.machine()}-linux-gnu", "faketime/libfaketimeMT.so.1")
 MEMORY_MIB = 480
 POLL_SECONDS = 0.2
 SEAL_SECONDS = 1_800
@@ -102,7 +100,7 @@ def count_spans(node: Node, first: int, last: int) -> int:
 def seal(node: Node, blocks: int) -> float:
     """Restarts the node two hours later, and returns the processor seconds that it takes to seal so many blocks."""
     node.stop()
-    node.env = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+2h", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    node.env = {"LD_PRELOAD": FAKETIME, "FAKETIME": "+2h", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
     node.start()
     # It seals one block at a time, and the metric rises at the end of each.
     sums, deadline = {0.0}, time.monotonic() + SEAL_SECONDS
@@ -167,7 +165,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.spans <= (WARM_STEPS + 1) * STEP_SPANS:
         parser.error(f"--spans must be above {(WARM_STEPS + 1) * STEP_SPANS}")
-    if not FAKETIME.exists():
+    if not pathlib.Path(FAKETIME).exists():
         parser.error(f"{FAKETIME} is missing: install the package faketime")
     with tempfile.TemporaryDirectory(prefix="spandrel-hour-", dir=arguments.directory) as directory:
         faults = check(arguments.binary, pathlib.Path(directory).resolve(), arguments.spans)

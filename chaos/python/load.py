@@ -23,6 +23,7 @@ For a profile, run `perf record --call-graph dwarf -p PID` meanwhile.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import pathlib
@@ -102,14 +103,12 @@ def fill(arguments: argparse.Namespace, directory: str) -> None:
         shutil.copytree(arguments.beside, directory, dirs_exist_ok=True)
 
 
-def data_directory(arguments: argparse.Namespace, parent: str) -> tempfile.TemporaryDirectory[str]:
-    directory = tempfile.TemporaryDirectory(dir=parent)
-    fill(arguments, directory.name)
-    return directory
-
-
 def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list[str]) -> Cost:
-    with data_directory(arguments, parent) as directory, Node(binary, *flags, data=directory, port=arguments.port) as node:
+    with contextlib.ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory(dir=parent))
+        fill(arguments, directory)
+        before = {part: disk_bytes(pathlib.Path(directory, part)) for part in ("", "journal", "blocks", "index")}
+        node = stack.enter_context(Node(binary, *flags, data=directory, port=arguments.port))
         if arguments.rules:
             subprocess.run(node.command("rules", "apply", arguments.rules), check=True)
         memory = Memory(node)
@@ -121,8 +120,7 @@ def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list
         micros = {"in all": node.cpu_seconds() / spans * 1e6}
         for (stage,), nanos in sorted(node.series("spandrel_stage_cpu_nanoseconds_total", "stage").items()):
             micros[stage] = nanos / spans / 1e3
-        parts = ("", "journal", "blocks", "index")
-        disk = {part or "in all": disk_bytes(pathlib.Path(directory, part)) / spans for part in parts}
+        disk = {part or "in all": (disk_bytes(pathlib.Path(directory, part)) - old) / spans for part, old in before.items()}
         written = pathlib.Path(f"/proc/{node.process.pid}/io").read_text().split("\nwrite_bytes: ")[1].split()[0]
         disk["written"] = int(written) / spans
         return Cost(report, micros, disk, memory.most)

@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import pathlib
+import platform
 import re
 import signal
 import socket
@@ -21,6 +22,8 @@ HOST = "127.0.0.1"
 LISTENERS = ("http", "otlp-grpc", "otlp-http", "link")
 DEADLINE_SECONDS = 120
 POLL_SECONDS = 0.01
+# The library of Debian's package `faketime`, which gives a node another clock.
+FAKETIME = f"/usr/lib/{platform.machine()}-linux-gnu/faketime/libfaketimeMT.so.1"
 Json = dict[str, Any]
 
 
