@@ -373,3 +373,19 @@ async fn the_golden_settings_found_a_cluster() {
     assert_eq!(written.unwrap(), settings);
     node.stop().await;
 }
+
+/// The leader's round wrote other settings before the command had read its own back, and `cold on` failed.
+#[tokio::test(start_paused = true)]
+async fn settings_that_another_write_has_replaced_are_written_again() {
+    let cluster = Cluster::new();
+    let (node, store) = (cluster.found().await, cluster.stores.at(URL));
+    let limits = "tenants: {shop: {retention: 30d}}";
+    apply_limits(node.tenants().as_ref(), limits).await;
+    let other = (names::SETTINGS.to_owned(), Bytes::from("earlier settings"));
+    store.overtaking.lock().extend([other]);
+    turn_on(&node).await;
+    assert!(store.overtaking.lock().is_empty());
+    let written = SavedSettings::decode(&store.objects.lock()[names::SETTINGS]);
+    assert!(written.unwrap().tenants.contains(&shop()));
+    node.stop().await;
+}

@@ -74,7 +74,7 @@ impl ColdNode {
     /// Makes the object current. Any node may: each looks at the settings again after its write, so one that has replaced
     /// a newer object mends that.
     pub(super) async fn save_settings(&self) -> Result<(), ColdError> {
-        let mut written = None;
+        let (mut written, mut failure) = (None, ColdError::Later("the settings keep changing"));
         for _ in 0..COLD_CHANGE_ATTEMPTS {
             let state = self.newest_state().await?;
             let (saved, bytes) = self.to_save(&state)?;
@@ -89,13 +89,20 @@ impl ColdNode {
                 Ok(stored) if stored == bytes => {}
                 Ok(_) | Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => {
                     self.advance_revision(&own).await?;
-                    own.store.put_verified(names::SETTINGS, bytes).await?;
+                    match own.store.put_verified(names::SETTINGS, bytes).await {
+                        // Another write may have come before the object was read back.
+                        Err(error @ StoreError::WrongBytes(_)) => {
+                            (written, failure) = (None, error.into());
+                            continue;
+                        }
+                        put => put?,
+                    }
                 }
                 Err(error) => return Err(error.into()),
             }
             written = Some(saved);
         }
-        Err(ColdError::Later("the settings keep changing"))
+        Err(failure)
     }
 
     fn to_save(&self, state: &ClusterState) -> Result<(Saved, Bytes), ColdError> {

@@ -18,6 +18,8 @@ pub struct MemoryStore {
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     /// Every request fails while this is set.
     pub is_absent: AtomicBool,
+    /// Writes of another client. Each comes directly after the next write of its object, and replaces it.
+    pub overtaking: Mutex<BTreeMap<String, Bytes>>,
 }
 
 impl MemoryStore {
@@ -41,7 +43,9 @@ fn prefix(folder: &str) -> String {
 #[async_trait]
 impl ColdStore for MemoryStore {
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.reach()?.insert(name.to_owned(), bytes);
+        let mut objects = self.reach()?;
+        let overtaking = self.overtaking.lock().remove(name);
+        objects.insert(name.to_owned(), overtaking.unwrap_or(bytes));
         Ok(())
     }
 
