@@ -1,10 +1,8 @@
 //! The versions of the page format.
 
-use std::collections::BTreeMap;
-
 use super::error::corrupt;
 use super::layout::version_of;
-use super::{EncodedPage, PageBuilder, PageError, PageReader, PageSpan, read_context};
+use super::{EncodedPage, PageBuilder, PageError, PageSpan};
 
 /// A page has the lowest version that can express it, so most pages have the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -34,20 +32,14 @@ impl EncodedPage {
 
     /// Rebuilds its spans, and encodes them for a node that knows no version after `newest`.
     pub(crate) fn up_to(&self, newest: PageVersion) -> Result<Self, PageError> {
-        let contexts = self.contexts.iter();
-        let contexts = BTreeMap::from_iter(contexts.map(|it| (it.hash, read_context(&it.bytes))));
-        let mut spans = Vec::new();
+        let (mut builder, mut pushed) = (PageBuilder::up_to(newest), Ok(()));
         let fragments = Vec::from_iter(&self.fragments);
-        PageReader::open(&self.bytes)?.visit_all(&fragments, &mut |at, span| {
-            spans.push((at, span.context, span.span.to_vec()));
+        self.visit(&fragments, None, &mut |at, &context, span| {
+            if let Some(fragment) = fragments.get(at).filter(|_| pushed.is_ok()) {
+                pushed = builder.push(fragment.head, &[PageSpan { context, span }]);
+            }
         })?;
-        let mut builder = PageBuilder::up_to(newest);
-        for (at, context, span) in &spans {
-            let context = contexts.get(context).copied().flatten();
-            let (fragment, context) = fragments.get(*at).zip(context).ok_or(corrupt("resource"))?;
-            let pushed = builder.push(fragment.head, &[PageSpan { context, span }]);
-            pushed.map_err(|full| PageError::Source(full.into()))?;
-        }
+        pushed.map_err(|full| PageError::Source(full.into()))?;
         let page = builder
             .finish()
             .map_err(|it| PageError::Source(it.into()))?;

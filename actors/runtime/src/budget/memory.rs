@@ -23,7 +23,7 @@ pub enum Cache {
     Segments,
     /// The buffers of the connections of exporters.
     Connections,
-    /// What queries have read from the cold store.
+    /// The pieces of archives that queries have read.
     ArchivePieces,
     /// The decoded heads of archives.
     ArchiveHeads,

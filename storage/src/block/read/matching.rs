@@ -9,7 +9,7 @@ use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::SpanId;
 use spandrel_model::predicate::Predicate;
 
-use super::stored_page::{PageCache, StoredPage, page_error, read_resource};
+use super::stored_page::{PageCache, StoredPage, contexts_in, page_error};
 use super::{FragmentLocation, current_location, stored_page, tenant_of};
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::View;
@@ -24,10 +24,7 @@ pub(crate) fn block_contexts(view: &View, tenant: u16) -> Result<Contexts, Block
     let open = (resources, Arc::clone(&view.database));
     Ok(Contexts::new(move |hash| {
         let open = &open;
-        let stored = read_resource(&open.0, tenant, hash);
-        Ok(stored
-            .map_err(|error| PageError::Source(Box::new(error)))?
-            .into())
+        contexts_in(&open.0, tenant)(hash)
     }))
 }
 

@@ -18,16 +18,16 @@ impl EncodedPage {
         contexts.map(|one| (one.hash, one.bytes.clone())).collect()
     }
 
+    /// Reads its resources and scopes.
+    pub(crate) fn context_of(&self) -> impl Fn(ContextHash) -> Result<Bytes, PageError> + use<> {
+        let stored = self.contexts_by_hash();
+        move |hash| Ok(stored.get(&hash).ok_or(corrupt("resource"))?.clone())
+    }
+
     /// Its resources and scopes, for evaluating conditions on its columns.
     #[must_use]
     pub fn open_contexts(&self) -> Contexts {
-        let stored = self.contexts_by_hash();
-        Contexts::new(move |hash| {
-            stored
-                .get(&hash)
-                .cloned()
-                .ok_or_else(|| corrupt("resource"))
-        })
+        Contexts::new(self.context_of())
     }
 
     /// The fragments of a trace.

@@ -231,18 +231,10 @@ impl PageBuilder {
         let mut rows = Vec::with_capacity(self.rows.len());
         let mut fragments: Vec<PlacedFragment> = Vec::with_capacity(self.pending.len());
         for pending in &self.pending {
-            let first_row = u32::try_from(rows.len()).unwrap_or(u32::MAX);
             let of_fragment = self.rows.get(pending.first..pending.first + pending.count);
             rows.extend_from_slice(of_fragment.unwrap_or_default());
             let count = u32::try_from(pending.count).unwrap_or(u32::MAX);
-            match fragments.last_mut() {
-                Some(last) if last.head.key() == pending.head.key() => last.rows += count,
-                _ => fragments.push(PlacedFragment {
-                    head: pending.head,
-                    first_row,
-                    rows: count,
-                }),
-            }
+            place_rows(&mut fragments, pending.head, count);
         }
         let contexts = std::mem::take(&mut self.contexts);
         let page = self.encoder.encode(&self.arena, &rows, fragments, contexts);
@@ -254,6 +246,19 @@ impl PageBuilder {
         self.rows.clear();
         self.pending.clear();
         self.context_numbers.clear();
+    }
+}
+
+/// Gives the next rows of a page to a fragment: to the last one, if it has the same key.
+pub(super) fn place_rows(placed: &mut Vec<PlacedFragment>, head: FragmentHead, rows: u32) {
+    let first_row = placed.last().map_or(0, |last| last.first_row + last.rows);
+    match placed.last_mut() {
+        Some(last) if last.head.key() == head.key() => last.rows += rows,
+        _ => placed.push(PlacedFragment {
+            head,
+            first_row,
+            rows,
+        }),
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::builder::{EncodedPage, FragmentHead, PlacedFragment};
+use super::builder::{EncodedPage, FragmentHead, PlacedFragment, place_rows};
 use super::columns::Columns;
 use crate::page::context::{ContextHash, StoredContext};
 use crate::page::error::{PageError, corrupt};
@@ -59,6 +59,9 @@ struct Picks {
     places: Vec<(u32, u32)>,
 }
 
+/// A column of the other page that has wanted values.
+type Column<'a> = (Step, Values, &'a Picks);
+
 impl PageMerger {
     /// Number of spans so far.
     pub(crate) fn span_count(&self) -> usize {
@@ -84,33 +87,13 @@ impl PageMerger {
     ) -> Result<(), PageError> {
         let malformed = || corrupt("columns of a span");
         let (picks, bounds) = pick(page, fragments)?;
-        let mut sources = Vec::new();
-        for (picks, step) in picks.iter().zip(0..) {
-            if !picks.places.is_empty() {
-                sources.push((step, page.values(step, picks.count)?, picks));
-            }
-        }
         let (ids, parents) = (page.column(field::SPAN_ID)?, page.parent_ids()?);
         let times = page.times()?;
         let times = Vec::from_iter(times.starts.iter().copied().zip(times.ends.iter().copied()));
+        let columns = read_columns(page, &picks)?;
         let contexts = self.number_contexts(page, fragments, context_of)?;
-
-        // One column after the other: a row's values would each miss the processor's cache.
-        let (first_value, names) = (self.values.len(), column_names(&page.head.attributes));
-        let count = bounds.last().copied().unwrap_or(0);
-        self.values.resize(first_value + count, (0, 0));
-        let mut steps = Vec::from_iter((0..).take(picks.len()));
-        for (step, values, picks) in sources {
-            let name = step.checked_sub(FIRST_ATTRIBUTE);
-            let name = name.and_then(|index| names.get(usize::from(index)));
-            let new = steps.get_mut(usize::from(step)).ok_or_else(malformed)?;
-            if let Some(name) = name {
-                *new = self.step_of(name).ok_or_else(malformed)?;
-                self.bytes += name.0.key.len() * picks.places.len();
-            }
-            let moved = self.move_values(*new, &values, picks, first_value);
-            moved.ok_or_else(malformed)?;
-        }
+        let first_value = self.values.len();
+        let steps = self.move_columns(page, columns).ok_or_else(malformed)?;
 
         let stored = page.rows()?;
         let mut shapes = vec![None; stored.shapes.len()];
@@ -149,6 +132,25 @@ impl PageMerger {
         }
         self.fragments.extend(added);
         Ok(())
+    }
+
+    /// Appends the picked values of a page to `values`, and returns the new step for each of its steps.
+    fn move_columns(&mut self, page: &PageReader<'_>, read: Vec<Column<'_>>) -> Option<Vec<Step>> {
+        let (first_value, names) = (self.values.len(), column_names(&page.head.attributes));
+        let count: usize = read.iter().map(|(.., picks)| picks.places.len()).sum();
+        self.values.resize(first_value + count, (0, 0));
+        let mut steps = Vec::from_iter((0..).take(usize::from(FIRST_ATTRIBUTE) + names.len()));
+        // One column after the other: a row's values would each miss the processor's cache.
+        for (step, values, picks) in read {
+            let name = step.checked_sub(FIRST_ATTRIBUTE);
+            let new = steps.get_mut(usize::from(step))?;
+            if let Some(name) = name.and_then(|index| names.get(usize::from(index))) {
+                *new = self.step_of(name)?;
+                self.bytes += name.0.key.len() * picks.places.len();
+            }
+            self.move_values(*new, &values, picks, first_value)?;
+        }
+        Some(steps)
     }
 
     /// The new number of each context of the page that these fragments have.
@@ -228,7 +230,7 @@ impl PageMerger {
         let all = columns.fixed.iter_mut().chain(&mut columns.attributes);
         all.for_each(|column| column.rewind());
         self.fragments.sort_by_key(|(head, _)| head.key());
-        let (mut placed, mut number) = (Vec::<PlacedFragment>::new(), 0u32);
+        let (mut placed, mut number) = (Vec::new(), 0u32);
         for (head, rows) in self.fragments {
             let first_row = number;
             for row in self.rows.get(rows).unwrap_or_default() {
@@ -244,15 +246,7 @@ impl PageMerger {
                 columns.parents.extend(row.parent.map(|id| (number, id)));
                 number += 1;
             }
-            let rows = number - first_row;
-            match placed.last_mut() {
-                Some(last) if last.head.key() == head.key() => last.rows += rows,
-                _ => placed.push(PlacedFragment {
-                    head,
-                    first_row,
-                    rows,
-                }),
-            }
+            place_rows(&mut placed, head, number - first_row);
         }
         if placed.is_empty() {
             return Ok(None);
@@ -299,6 +293,16 @@ fn pick(
     Ok((picks, bounds))
 }
 
+fn read_columns<'a>(
+    page: &mut PageReader<'_>,
+    picks: &'a [Picks],
+) -> Result<Vec<Column<'a>>, PageError> {
+    let all = picks.iter().zip(0..);
+    all.filter(|(picks, _)| !picks.places.is_empty())
+        .map(|(picks, step)| Ok((step, page.values(step, picks.count)?, picks)))
+        .collect()
+}
+
 fn column_names(columns: &[AttributeColumn]) -> Vec<ColumnName> {
     let mut repeats: HashMap<_, usize, FixedState> = HashMap::default();
     let names = columns.iter().map(|column| {
@@ -312,14 +316,8 @@ fn column_names(columns: &[AttributeColumn]) -> Vec<ColumnName> {
 impl EncodedPage {
     /// A page with only these of its fragments, without marks.
     pub(crate) fn only(&self, fragments: &[PlacedFragment]) -> Result<Self, PageError> {
-        let contexts = self.contexts.iter().map(|it| (it.hash, &it.bytes));
-        let contexts: HashMap<_, _, FixedState> = contexts.collect();
-        let context_of = |hash| {
-            let bytes = contexts.get(&hash).ok_or_else(|| corrupt("resource"))?;
-            Ok(Bytes::clone(bytes))
-        };
-        let mut merger = PageMerger::default();
-        merger.add(&mut PageReader::open(&self.bytes)?, fragments, &context_of)?;
+        let (mut merger, mut page) = (PageMerger::default(), PageReader::open(&self.bytes)?);
+        merger.add(&mut page, fragments, &self.context_of())?;
         let page = merger.finish().map_err(|it| PageError::Source(it.into()))?;
         page.ok_or_else(|| corrupt("fragments"))
     }
