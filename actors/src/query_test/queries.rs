@@ -525,3 +525,30 @@ async fn repeated_spans_do_not_hide_the_whole_trace() {
     assert_eq!(found.span_count, 3);
     cluster.stop().await;
 }
+
+/// Nodes whose ids are 64 apart give their copies the same ids, as all nodes do here. The second copy was skipped.
+#[tokio::test(start_paused = true)]
+async fn copies_with_one_id_bring_the_spans_of_both() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let trace = cluster.trace_in(0, 1);
+    let [first, second] = [1, 3].map(|other| [span(trace, 2, 1), span(trace, other, other - 1)]);
+    tokio::join!(cluster.send_to(1, &first), cluster.send_to(2, &second));
+    pass(12).await;
+    cluster.flush().await;
+    let ids_on = |node| {
+        let blocks = &cluster.storage(node).blocks;
+        let found = blocks.fragments(&tenant(), cluster.shard(trace), id(trace));
+        Vec::from_iter(found.unwrap().iter().map(|one| one.fragment))
+    };
+    assert_eq!(ids_on(1), ids_on(2));
+
+    for from in [1, 2, 1, 2] {
+        cluster.copy_blocks(from, 3);
+    }
+    assert_eq!(ids_on(3).len(), 2);
+    let node = &cluster.nodes[&3];
+    assert_eq!(node.spans(&tenant(), trace).await.len(), 3);
+    let found = node.search(&tenant(), SearchFilter::default()).await;
+    assert_eq!(Vec::from_iter(found.iter().map(|it| it.span_count)), [3]);
+    cluster.stop().await;
+}

@@ -232,6 +232,12 @@ impl Lsn {
         (count >> Self::COPYABLE_BITS == 0).then_some(Self(self.0 | Self::COPIED | source))
     }
 
+    /// All ids that copies of this copied fragment can have, beginning with its own.
+    pub fn ids_of_copies(self) -> impl Iterator<Item = Self> {
+        let own = self.0 >> Self::COPYABLE_BITS;
+        (own..=own + Self::SOURCES).filter_map(move |it| self.original().copied_from(NodeId(it)))
+    }
+
     /// True for the id of a fragment that was copied from another node.
     #[must_use]
     pub fn is_copied(self) -> bool {
@@ -395,6 +401,9 @@ mod tests {
         assert_eq!(copy.term(), Term(7));
         assert!(copy > late, "by its number");
         assert!(early.age() < copy.age() && copy.age() < late.age());
+        let sources = (2..64).chain(0..2).map(NodeId);
+        let of_all_nodes = sources.map(|from| early.copied_from(from).unwrap());
+        assert!(copy.ids_of_copies().eq(of_all_nodes));
         assert_eq!(Lsn(term.0 + (1 << 37)).copied_from(NodeId(2)), None);
     }
 

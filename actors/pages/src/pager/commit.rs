@@ -62,6 +62,9 @@ pub fn commit_pages(
     // sequence numbers.
     let _writer = shared.storage.lock_blocks();
     let (blocks, bucket) = (&shared.storage.blocks, write.bucket);
+    if let SpansFrom::Node { unreadable } = from {
+        blocks.resolve_ids(&mut write, unreadable)?;
+    }
     let split = split_traces(shared, &write, from)?;
     let merged = merge_summaries(shared, &mut write, split)?;
     // This comes first. If the node stops in between, it covers spans that will be written again.

@@ -50,7 +50,7 @@ pub(crate) struct ExportBuilder {
     tenant: Option<u16>,
     pages: Vec<EncodedPage>,
     merger: PageMerger,
-    /// The ids of the fragments so far. A fragment gets the same id as a copy of it that has come back to this node.
+    /// The keys of the fragments so far. A fragment whose id is taken gets another one, and the receiver compares their spans.
     fragments: HashSet<Key, FixedState>,
     summaries: Vec<TraceSummary>,
     pages_read: u64,
@@ -164,14 +164,14 @@ impl BlockStore {
         let mut reader = PageReader::open(&source).map_err(&failed)?;
         let stored = reader.fragments().map_err(&failed)?;
         let (mut copies, mut summaries) = (Vec::new(), Vec::new());
-        let mut ids = HashSet::with_hasher(FixedState::default());
+        let mut ids = HashSet::<Key, FixedState>::default();
         for fragment in stored.iter().filter(|fragment| wanted(&fragment.head)) {
-            let (mut copy, id) = (*fragment, fragment.head.fragment.copied_from(export.from));
+            let ((shard, trace, own), mut copy) = (fragment.head.key(), *fragment);
+            let is_taken = |key| export.fragments.contains(&key) || ids.contains(&key);
+            let id = own.copied_from(export.from);
+            let id = id.and_then(|id| id.ids_of_copies().find(|id| !is_taken((shard, trace, *id))));
             let id = id.ok_or_else(|| corrupt("number of a fragment, too large for a copy"))?;
             copy.head.fragment = id;
-            if export.fragments.contains(&copy.head.key()) || ids.contains(&copy.head.key()) {
-                continue;
-            }
             // Without its summary, search would not find the fragment.
             let summary = match self.summary_of_fragment(view, bucket, tenant, fragment) {
                 Err(error) if skipped(&error) => continue,

@@ -27,13 +27,19 @@ fn write(name: &str, numbers: std::ops::Range<u64>) -> BlockWrite {
 
 /// Copies the fragments of shards 1 and 3 from one store to another; returns the number of parts.
 fn copy(from: &BlockStore, to: &BlockStore) -> usize {
+    copy_from(NodeId(5), from, to)
+}
+
+fn copy_from(node: NodeId, from: &BlockStore, to: &BlockStore) -> usize {
     let wanted = |head: &FragmentHead| [ShardId(1), ShardId(3)].contains(&head.shard);
     let (mut after, mut parts) = (PagePlace::default(), 0);
     loop {
-        let part = from.export(BUCKET, &wanted, NodeId(5), after).unwrap();
+        let part = from.export(BUCKET, &wanted, node, after).unwrap();
         if let Some(write) = part.write {
             let packed = write.pack().unwrap();
-            to.commit(&BlockWrite::unpack(&packed).unwrap()).unwrap();
+            let mut write = BlockWrite::unpack(&packed).unwrap();
+            to.resolve_ids(&mut write, &BTreeSet::new()).unwrap();
+            to.commit(&write).unwrap();
             parts += 1;
         }
         match part.next {
@@ -60,7 +66,7 @@ fn span_ids(store: &BlockStore, name: &str, number: u64) -> BTreeSet<SpanId> {
 
 /// The fragment and the copy got one id, and series counted their spans twice. (`replay 6500770`)
 #[test]
-fn a_fragment_is_exported_once_beside_a_copy_that_has_come_back() {
+fn a_fragment_is_copied_once_beside_a_copy_that_has_come_back() {
     let disks = [1, 2, 3].map(SimulatedDisk::new);
     let [source, other, target] = disks.each_ref().map(|disk| open(disk, 1));
     source.commit(&write("a", 1..2)).unwrap();
@@ -73,6 +79,62 @@ fn a_fragment_is_exported_once_beside_a_copy_that_has_come_back() {
             Vec::from_iter(fragments.iter().map(|one| one.rows)),
             expected
         );
+    }
+}
+
+/// A store whose fragment of trace 1 has these of its spans, on a page with the whole trace 3.
+fn with_spans(disk: &SimulatedDisk, rows: std::ops::Range<u32>) -> BlockStore {
+    let (store, mut write) = (open(disk, 1), write("a", 1..4));
+    let mut fragments = write.pages[0].fragments.clone();
+    (fragments[0].first_row, fragments[0].rows) = (rows.start, rows.end - rows.start);
+    write.pages[0] = write.pages[0].only(&fragments).unwrap();
+    store.commit(&write).unwrap();
+    store
+}
+
+/// The number of spans in each fragment of a trace, which must have a summary of its own.
+fn rows_of(store: &BlockStore, number: u16) -> Vec<u32> {
+    let found = store.fragments(&tenant("a"), ShardId(number), trace(number.into()));
+    let rows = found.unwrap().into_iter().map(|one| {
+        let summary = store.summary_at(BUCKET, one.sequence).unwrap();
+        assert_eq!(summary.fragment, one.fragment);
+        one.rows
+    });
+    rows.collect()
+}
+
+/// The copies from nodes 5 and 69 had one id, so the second was skipped.
+#[test]
+fn copies_with_one_id_and_other_spans_are_both_stored() {
+    let disks = [1, 2, 3].map(SimulatedDisk::new);
+    let (first, second) = (with_spans(&disks[0], 0..1), with_spans(&disks[1], 1..3));
+    let target = open(&disks[2], 1);
+    for _ in 0..2 {
+        copy_from(NodeId(5), &first, &target);
+        copy_from(NodeId(69), &second, &target);
+        assert_eq!(fetch(&target, "a", 1), spans(1));
+        assert_eq!([1, 3].map(|it| rows_of(&target, it)), [&[1, 2][..], &[3]]);
+    }
+}
+
+/// A node gave its own fragment the id of a copy that it held, and exported only one of them.
+#[test]
+fn a_fragment_is_exported_beside_a_copy_with_its_id_and_other_spans() {
+    for is_one_page in [false, true] {
+        let disks = [1, 2, 3].map(SimulatedDisk::new);
+        let (source, other) = (with_spans(&disks[0], 0..1), with_spans(&disks[1], 1..3));
+        copy_from(NodeId(69), &other, &source);
+        if is_one_page {
+            source.seal(BUCKET).unwrap();
+        }
+        let part = source.export(BUCKET, &|_| true, NodeId(5), PagePlace::default());
+        assert_eq!(part.unwrap().block_pages == 1, is_one_page);
+        let target = open(&disks[2], 1);
+        for _ in 0..2 {
+            copy_from(NodeId(5), &source, &target);
+            assert_eq!(fetch(&target, "a", 1), spans(1));
+            assert_eq!([1, 3].map(|it| rows_of(&target, it)), [&[1, 2][..], &[3]]);
+        }
     }
 }
 

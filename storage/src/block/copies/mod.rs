@@ -4,6 +4,7 @@ pub(crate) mod export;
 #[cfg(test)]
 mod export_test;
 pub(crate) mod frozen;
+mod ids;
 pub(crate) mod inventory;
 #[cfg(test)]
 mod inventory_test;

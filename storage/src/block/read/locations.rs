@@ -97,7 +97,7 @@ impl BlockStore {
 
     /// The fragments of each trace in the blocks from bucket `oldest` on. `asked` returns the indexes of the traces
     /// that a block may have.
-    pub(super) fn locate(
+    pub(crate) fn locate(
         &self,
         oldest: Bucket,
         tenant: &TenantId,
