@@ -165,7 +165,7 @@ impl CopierState {
         let published = &self.arguments.shared.copy_progress;
         let buckets = self.active.iter().map(|copy| copy.job.bucket);
         *published.buckets_being_copied.lock() = buckets.collect();
-        let running = self.active.iter().map(|copy| (copy.weight, copy.share()));
+        let running = self.active.iter().map(|copy| (copy.weight, copy.share));
         *published.copying.lock() = self.progress.as_ref().map(|it| it.shown(running));
     }
 

@@ -34,6 +34,8 @@ pub(super) struct ActiveCopy {
     fetcher: PartFetcher,
     /// A part that is yet to be stored.
     fetched: Option<(Bytes, Credit)>,
+    /// The share of the holder's block that it has stored, 0 to 1.
+    pub(super) share: f64,
     /// When it last stored or fetched a part.
     advanced_at: Instant,
 }
@@ -57,6 +59,7 @@ impl ActiveCopy {
             is_whole_block: false,
             fetcher: PartFetcher::default(),
             fetched: None,
+            share: 0.0,
             advanced_at: Instant::now(),
         }
     }
@@ -67,11 +70,6 @@ impl ActiveCopy {
             is_whole_block: true,
             ..Self::new(job, weight)
         }
-    }
-
-    /// The share of the holder's block that it has passed, 0 to 1.
-    pub(super) fn share(&self) -> f64 {
-        self.fetcher.share()
     }
 
     pub(super) async fn step(&mut self, node: &CopierArguments) -> Result<Step, TransferError> {
@@ -101,8 +99,10 @@ impl ActiveCopy {
             let stored = store_part(shared, bucket, shards, part, BTreeSet::new());
             stored.await.map(spans_copied).map(|()| bytes)
         };
+        let share = self.fetcher.share();
         let (stored, fetched) = futures_util::future::join(store, self.fetch(node, &state)).await;
         let bytes = stored?;
+        self.share = share;
         match fetched {
             Ok(()) => self.advanced_at = Instant::now(),
             Err(error @ TransferError::NoMemory) => {
