@@ -231,6 +231,21 @@ async fn a_new_setting_is_stored_compared_recorded_and_gated() {
     stop_all(nodes).await;
 }
 
+/// Both raised the required version, and the second failed with "required_version is 1 now, not 0".
+#[tokio::test(start_paused = true)]
+async fn two_settings_pass_the_gate_at_the_same_moment() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await;
+    assert!(required_version(&nodes[0].cluster()) < VERSION_0_2);
+    let (volume, keys) = tokio::join!(
+        apply::<Volume>(&nodes[1], "11"),
+        apply::<IndexedKeys>(&nodes[1], r#"["region"]"#),
+    );
+    let texts = [volume, keys].map(|stored| stored.unwrap().text);
+    assert_eq!(texts, ["11", r#"["region"]"#]);
+    stop_all(nodes).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_key_is_both_indexed_and_named_by_no_index() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());

@@ -100,21 +100,27 @@ impl Changes {
     /// The gate. It fails with `older_nodes` until all members speak a link version, and then records that the cluster
     /// refuses older nodes. The version of 0.1 needs no record of its own, because every recorded change requires it.
     pub(crate) async fn require(&self, author: &Author, version: u16) -> Result<(), PortError> {
-        let state = self.member.settings.state();
-        let required = required_version(&state);
-        if self.is_required(version) {
-            return Ok(());
+        loop {
+            let state = self.member.settings.state();
+            let required = required_version(&state);
+            if self.is_required(version) {
+                return Ok(());
+            }
+            self.check_nodes(version)?;
+            let update = Update::new(&*state, &RequiredVersion(version))?;
+            let difference = Difference {
+                before: required.to_string(),
+                ..update.difference.clone()
+            };
+            let action = state
+                .action(&[update])
+                .map_err(|error| unavailable(&error))?;
+            match self.propose(author, action, &difference).await {
+                // Another change has passed the gate at the same moment.
+                Err(_) if required_version(&self.member.settings.state()) > required => {}
+                outcome => return outcome,
+            }
         }
-        self.check_nodes(version)?;
-        let update = Update::new(&*state, &RequiredVersion(version))?;
-        let difference = Difference {
-            before: required.to_string(),
-            ..update.difference.clone()
-        };
-        let action = state
-            .action(&[update])
-            .map_err(|error| unavailable(&error))?;
-        self.propose(author, action, &difference).await
     }
 
     /// Fails as the gate would, and records nothing.
