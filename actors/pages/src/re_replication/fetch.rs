@@ -146,7 +146,7 @@ pub(crate) async fn store_part(
         if write.bucket != bucket || !named.all(|shard| shards.contains(&shard)) {
             return Err(Malformed("the part contains other data than requested"));
         }
-        write.prepare();
+        write.prepare()?;
         let spans = || {
             let block = worker.storage.blocks.block(bucket);
             block.map_or(0, |block| block.map_or(0, |block| block.spans))

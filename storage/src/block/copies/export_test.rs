@@ -11,7 +11,7 @@ use spandrel_model::otlp::RawContext;
 use crate::block::block_test::{self, DIR, fetch, open, page, spans, summary, tenant, trace};
 use crate::block::*;
 use crate::disk::SimulatedDisk;
-use crate::page::{FragmentHead, PageReader};
+use crate::page::{FragmentHead, PageBuilder, PageReader, PageSpan};
 
 const BUCKET: Bucket = Bucket(7);
 
@@ -38,6 +38,7 @@ fn copy_from(node: NodeId, from: &BlockStore, to: &BlockStore) -> usize {
         if let Some(write) = part.write {
             let packed = write.pack().unwrap();
             let mut write = BlockWrite::unpack(&packed).unwrap();
+            write.prepare().unwrap();
             to.resolve_ids(&mut write, &BTreeSet::new()).unwrap();
             to.commit(&write).unwrap();
             parts += 1;
@@ -80,6 +81,37 @@ fn a_fragment_is_copied_once_beside_a_copy_that_has_come_back() {
             expected
         );
     }
+}
+
+/// A node of 0.2 sends such fragments, and series and `count()` counted their spans twice.
+#[test]
+fn a_fragment_that_comes_with_each_span_twice_is_stored_with_each_once() {
+    let mut write = write("a", 1..4);
+    let fragments = &write.pages[0].fragments;
+    let joined = write.pages[0].only(&[&fragments[..], &fragments[1..2]].concat());
+    write.pages[0] = joined.unwrap();
+    assert_eq!(write.pages[0].span_count, 12);
+    write.prepare().unwrap();
+    let target = open(&SimulatedDisk::new(1), 1);
+    target.commit(&write).unwrap();
+    (1..4).for_each(|number| assert_eq!(fetch(&target, "a", number), spans(number)));
+}
+
+/// Clients and servers of Zipkin share span ids.
+#[test]
+fn different_spans_with_one_id_stay_in_their_fragment() {
+    let (mut write, mut builder) = (write("a", 1..2), PageBuilder::new());
+    let sent = [spans(1).remove(0), spans(2).remove(0)];
+    let contexts = crate::page::testing::contexts();
+    for span in sent.iter().chain(&sent[..1]) {
+        let (head, context) = (write.pages[0].fragments[0].head, contexts[1].raw());
+        builder.push(head, &[PageSpan { context, span }]).unwrap();
+    }
+    write.pages[0] = builder.finish().unwrap().unwrap();
+    write.prepare().unwrap();
+    let target = open(&SimulatedDisk::new(1), 1);
+    target.commit(&write).unwrap();
+    assert_eq!(fetch(&target, "a", 1), sent);
 }
 
 /// A store whose fragment of trace 1 has these of its spans, on a page with the whole trace 3.

@@ -9,3 +9,4 @@ pub(crate) mod inventory;
 #[cfg(test)]
 mod inventory_test;
 pub(crate) mod packed;
+mod repeats;

@@ -8,6 +8,7 @@ use spandrel_model::summary::TraceSummary;
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::repeats::without_repeats;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::SUMMARY_BATCH;
 use crate::block::summaries::{self, Batch};
@@ -33,11 +34,19 @@ impl BlockWrite {
         Ok(self)
     }
 
-    /// Derives now what a commit stores beside each page, so that other commits need not wait for that.
-    pub fn prepare(&mut self) {
+    /// Prepares pages from another node, so that other commits need not wait for that: it removes the spans that a fragment
+    /// has twice, and derives what a commit stores beside each page.
+    ///
+    /// # Errors
+    /// When a page is malformed, or memory is short.
+    pub fn prepare(&mut self) -> Result<(), BlockError> {
         for page in &mut self.pages {
+            if let Some(rebuilt) = without_repeats(page).map_err(|_| malformed())? {
+                *page = rebuilt;
+            }
             page.digest = Digest::of(page).map(Into::into).unwrap_or_default();
         }
+        Ok(())
     }
 
     /// The form in which it goes to another node: docs/internals/formats.md, Block.
