@@ -1,7 +1,7 @@
 """Drives a cluster of its own on this machine, and says what that took (docs/internals/benchmarks.md).
 
 usage: cluster.py cost|form|idle|kill|join|memory|replace [--binary PATH] [--nodes N] [--replication R] [--spans N] [--rate N]
-       [--connections N] [--victim leader|other] [--signal KILL|STOP|TERM] [NODE FLAGS...]
+       [--connections N] [--late-spans SHARE] [--victim leader|other] [--signal KILL|STOP|TERM] [NODE FLAGS...]
        cost   closed loop at node 1, with --rate an open one: spans a second, processor time a span of all nodes together
        form   nothing is sent: seconds from the start of node 1 until every shard has its copies where they should be
        idle   nothing is sent for half a minute: how much of a processor each node takes
@@ -147,6 +147,7 @@ def idle(arguments, flags, directory):
 
 def open_loop(arguments, node, seconds):
     flags = ["--rate", str(arguments.rate or OPEN_LOOP_RATE), "--duration", f"{seconds}s"]
+    flags += ["--late-spans", arguments.late_spans] if float(arguments.late_spans) else []
     return subprocess.Popen(demo(arguments, node, *flags), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
 
@@ -195,6 +196,7 @@ def join(arguments, flags, directory):
     add(nodes, arguments.binary, directory, arguments.nodes + 1, flags)
     took = wait_settled(nodes[0], arguments.nodes + 1)
     report(f"a node joins {arguments.nodes}, settled after {took:.1f} s", load)
+    print(f"  processor seconds of all nodes: {sum(node.cpu_seconds() for node in nodes):.1f}")
     say_pauses(nodes, before)
     stop(nodes)
 
@@ -285,6 +287,7 @@ def main():
     parser.add_argument("--spans", type=int, default=1_200_000)
     parser.add_argument("--rate", type=int)
     parser.add_argument("--connections", type=int, default=4)
+    parser.add_argument("--late-spans", default="0")
     parser.add_argument("--victim", choices=["leader", "other"], default="other")
     parser.add_argument("--signal", choices=["KILL", "STOP", "TERM"], default="KILL")
     arguments, flags = parser.parse_known_args()

@@ -22,6 +22,7 @@
 mod copier;
 mod copy;
 mod fetch;
+mod flush_delay;
 mod lost_blocks;
 mod progress;
 mod server;

@@ -21,8 +21,10 @@ use spandrel_storage::block::{BlockExport, PagePlace};
 use spandrel_storage::page::{FragmentHead, PageVersion};
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use super::flush_delay::{FlushDelay, is_urgent};
 use crate::limits::{
-    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE, PAGES_PIECE_BYTES,
+    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, COPY_QUIET_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE,
+    PAGES_PIECE_BYTES,
 };
 use crate::pager::PagerMessage;
 
@@ -36,6 +38,7 @@ pub(crate) struct CopyServer {
     running: Arc<Semaphore>,
     /// The part that each node is fetching, so that it is built once for all its pieces.
     parts: Arc<Mutex<BTreeMap<NodeId, (PartSelection, Part)>>>,
+    flush_delay: Arc<Mutex<FlushDelay>>,
 }
 
 /// Selects a part.
@@ -121,6 +124,7 @@ impl CopyServer {
             cluster,
             running: Arc::new(Semaphore::new(most)),
             parts: Arc::default(),
+            flush_delay: Arc::default(),
         }
     }
 
@@ -201,6 +205,7 @@ impl CopyServer {
         let state = Arc::clone(&*state.map_err(|_| "the node is stopping")?);
         let me = self.shared.node;
         let mut last_terms: BTreeMap<ShardId, Term> = BTreeMap::new();
+        let mut lacks_copy = false;
         for key in keys {
             let records = state.holders.get(&bucket);
             let holders = records.and_then(|records| records.get(key));
@@ -210,6 +215,7 @@ impl CopyServer {
                     key.shard.0, key.term.0
                 ));
             }
+            lacks_copy |= holders.is_some_and(|holders| is_urgent(&state, holders));
             // Incomplete data is copied only if no other node has the data.
             let mut others = holders.into_iter().flatten().filter(|node| **node != me);
             if has_lost_records && others.any(|node| state.nodes.contains_key(node)) {
@@ -233,7 +239,7 @@ impl CopyServer {
             let sent = assembler.cast(AssemblerMessage::Settled(bucket, term, reply));
             sent.map_err(|_| "the node is stopping")?;
             if !settled.await.map_err(|_| "the node is stopping")? {
-                self.flush_pager(&state);
+                self.flush_pager(&state, lacks_copy);
                 return Err(format!(
                     "kept traces of shard {} are not in a page yet",
                     shard.0
@@ -245,11 +251,14 @@ impl CopyServer {
 
     /// Flushes the pager, because the requesting node should not wait until pages are full. Not under high pressure: then
     /// all kept traces are written soon anyway, and flushing small ones would use resources that this node lacks. A node that
-    /// leaves the cluster always flushes.
-    fn flush_pager(&self, state: &ClusterState) {
+    /// leaves the cluster always flushes. While spans arrive, data that lacks no copy waits for the [`FlushDelay`].
+    fn flush_pager(&self, state: &ClusterState, lacks_copy: bool) {
         let record = state.nodes.get(&self.shared.node);
         let leaves = record.is_some_and(|record| record.state == NodeState::Draining);
-        if leaves || self.shared.pressure.level() < 2 {
+        let is_due = self.flush_delay.lock().has_passed(state.epoch)
+            || lacks_copy
+            || self.shared.scans.quiet_for() >= Duration::from_millis(COPY_QUIET_MS);
+        if leaves || (is_due && self.shared.pressure.level() < 2) {
             let (reply, _) = oneshot::channel();
             let _ = self.pager.cast(PagerMessage::Flush(reply));
         }
