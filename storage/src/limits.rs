@@ -78,3 +78,7 @@ pub const MAX_EXPIRED_SHEETS: usize = 4_096;
 pub const DAMAGED_COUNTS_NANOS: u64 = SECONDS_PER_DAY * UnixNanos::PER_SECOND;
 /// Gaps of an origin beyond which the oldest are joined: people read them in receipts.
 pub const MAX_COUNT_GAPS: usize = 64;
+/// Bytes of frames that one transaction copies when a slice is written again: few fsyncs, and little memory.
+pub const REWRITE_STEP_BYTES: u64 = 2 << 20;
+/// The zstd level of a frame that has lost the spans of erased traces: that of new frames.
+pub const REWRITTEN_FRAME_LEVEL: i32 = 1;

@@ -8,6 +8,7 @@ mod counts_damage;
 mod journal;
 mod journal_crash;
 mod journal_discarded;
+mod journal_erasure;
 mod journal_failed_sync;
 mod journal_filters;
 mod journal_frame;

@@ -302,3 +302,11 @@ pub const MAX_RESTORES: usize = 64;
 pub const MAX_HOLDERS: usize = 1_048_576;
 /// Indexed traces that a node examines for each millisecond of a survey's timeout. They take less than a tenth of it.
 pub const EXAMINED_TRACES_PER_MS: u64 = 200;
+/// Most erased traces that a cluster remembers. Every node has their ids in memory, and the settings take 3.5 MB more.
+pub const MAX_ERASED_TRACES: usize = 100_000;
+/// Most traces that one request erases: their list must fit in a document of the settings.
+pub const MAX_LISTED_TRACES: usize = 5_000;
+/// Most lists of erased traces that a cluster remembers. They share the number of documents with tokens and tenants.
+pub const MAX_ERASED_LISTS: usize = 1_000;
+/// The least time for which a cluster remembers an erased trace, in nanoseconds: longer than collectors repeat an export.
+pub const ERASURE_MEMORY_NANOS: u64 = 86_400_000_000_000;

@@ -241,6 +241,8 @@ impl TraceAnswer {
 pub enum TraceAbsence {
     /// It was dropped and its spans are deleted, but its verdict is still known.
     Dropped(DecisionView),
+    /// An administrator has erased it. Only the node that a client has asked says so.
+    Erased,
     /// Nothing is known about it.
     Unknown {
         /// Traces acknowledged since then would be known.

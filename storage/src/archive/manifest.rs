@@ -135,6 +135,17 @@ impl Manifest {
         archives.push(entry);
     }
 
+    /// Removes an archive, and adds the one that takes its place. Nothing changes if the archive is not listed.
+    pub fn replace(&mut self, old: &ArchiveId, new: Option<ArchiveEntry>) {
+        let Some(archives) = self.tenants.get_mut(&old.tenant) else {
+            return;
+        };
+        if archives.extract_if(.., |entry| entry.id == *old).count() > 0 {
+            new.into_iter().for_each(|entry| self.add(entry));
+            self.tenants.retain(|_, archives| !archives.is_empty());
+        }
+    }
+
     /// The sums over its archives. Spans count only where they are read.
     #[must_use]
     pub fn totals(&self) -> ArchiveTotals {

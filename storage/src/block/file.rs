@@ -94,6 +94,20 @@ pub(crate) enum Residency {
 }
 
 impl BlockFile {
+    /// A file whose counters are known.
+    pub(crate) fn new(bucket: Bucket, path: PathBuf, meta: Meta) -> Self {
+        Self {
+            bucket,
+            path,
+            meta: RwLock::new(meta),
+            filter: Mutex::new(None),
+            run_filters: RunFilters::default(),
+            may_have_divided: Mutex::new(None),
+            writer: Mutex::new(()),
+            is_removed: AtomicBool::new(false),
+        }
+    }
+
     /// Opens the file and reads its counters.
     pub(crate) fn open(
         files: &OpenFiles,
@@ -101,16 +115,7 @@ impl BlockFile {
         path: PathBuf,
     ) -> Result<Self, BlockError> {
         let opened = panic_as_damage(|| {
-            let file = Self {
-                bucket,
-                path,
-                meta: RwLock::new(Meta::new(0)),
-                filter: Mutex::new(None),
-                run_filters: RunFilters::default(),
-                may_have_divided: Mutex::new(None),
-                writer: Mutex::new(()),
-                is_removed: AtomicBool::new(false),
-            };
+            let file = Self::new(bucket, path, Meta::new(0));
             let meta = file.view(files)?.meta()?;
             file.set_meta(meta);
             Ok(file)

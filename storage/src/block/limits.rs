@@ -64,3 +64,8 @@ pub(crate) const MIN_SUMMED_SPANS: u32 = 256;
 pub(crate) const SUMS_PAGE_SHARE: usize = 16;
 /// Bytes of sums in one row: with its key and checksum, it fits redb's page of 4 KiB.
 pub(crate) const SUMS_ROW_BYTES: usize = 4_060;
+/// Passes over what a block has gained while it is written again, before commits must wait for the rest. Each is far shorter
+/// than the one before.
+pub const REWRITE_PASSES: u32 = 4;
+/// Summaries that one step of such a pass compares: about 1 KB each.
+pub const REWRITE_STEP_SUMMARIES: usize = 2_000;

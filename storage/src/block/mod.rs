@@ -52,6 +52,7 @@ pub use read::scan::{FoundFragment, find_fragments};
 pub use read::snapshot::{BlockSnapshot, ListedPage};
 pub use store::{BlockInfo, BlockOptions, BlockStore};
 pub use write::commit::BlockWrite;
+pub use write::rewrite::BlockRewrite;
 
 pub(crate) use copies::packed::page_of;
 pub(crate) use error::{corrupt, panic_as_damage};

@@ -213,14 +213,15 @@ impl OpenFiles {
 
     /// Removes a bucket whose file is being deleted.
     pub(crate) fn retire(&self, bucket: Bucket) {
+        self.state.lock().retire(bucket);
+    }
+
+    /// Renames a file over that of a bucket. Nobody opens either meanwhile, so the new one is never open twice.
+    pub(crate) fn replace(&self, bucket: Bucket, new: &Path, old: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.destroyed.remove(&bucket);
-        if let Some(open) = state.open.remove(&bucket) {
-            state.retired.push(open.database);
-        }
-        state
-            .retired
-            .retain(|database| Arc::strong_count(database) > 1);
+        self.disk.rename(new, old)?;
+        state.retire(bucket);
+        Ok(())
     }
 
     /// Removes a bucket whose file is damaged, but leaves the database open: redb may have panicked on the damage,
@@ -276,6 +277,14 @@ fn open_database(backend: Backend, cache_bytes: usize) -> Result<Database, Block
 }
 
 impl State {
+    fn retire(&mut self, bucket: Bucket) {
+        self.destroyed.remove(&bucket);
+        self.retired
+            .extend(self.open.remove(&bucket).map(|open| open.database));
+        self.retired
+            .retain(|database| Arc::strong_count(database) > 1);
+    }
+
     fn writers(&self) -> usize {
         let open = self.open.values();
         open.filter(|open| open.purpose == Purpose::Write).count()

@@ -25,6 +25,7 @@ use super::read::batches::BatchCache;
 use super::read::stored_page::ColumnCache;
 use super::schema::Meta;
 use super::write::commit::{self, BlockWrite, Present};
+use super::write::marks::Marks;
 use crate::disk::Disk;
 
 /// Settings of a block store.
@@ -326,16 +327,64 @@ impl BlockStore {
         unreadable: &BTreeSet<u64>,
     ) -> Result<Range<u64>, BlockError> {
         let file = self.writable(write.bucket)?;
-        match panic_as_damage(|| self.commit_to(&file, write, unreadable)) {
+        // Before the lock, because it lists the blocks, and expiry waits for the lock while it changes that list.
+        let commit = |file: &BlockFile| {
+            self.commit_to(file, write, unreadable, Some(&self.marks_for(write)))
+        };
+        match panic_as_damage(|| commit(&file)) {
             // Otherwise the node would stop at every start. The content of the damaged file exists on other nodes or
             // could not be read anyway.
             Err(error) if error.is_damage() => {
                 self.stop_writing(&file, &error);
                 let file = self.file_or_create(write.bucket)?;
-                self.commit_to(&file, write, unreadable)
+                commit(&file)
             }
             committed => committed,
         }
+    }
+
+    /// [`Self::commit`] for pages that a block of this node has had, or an archive. They keep their marks.
+    ///
+    /// # Errors
+    /// As [`Self::commit`], and when the block is damaged.
+    pub fn commit_marked(&self, write: &BlockWrite) -> Result<(), BlockError> {
+        let file = self.file(write.bucket)?;
+        panic_as_damage(|| self.commit_to(&file, write, &BTreeSet::new(), None)).map(drop)
+    }
+
+    /// Takes the form of locators and the id of its next block from another store.
+    pub(super) fn inherit(&self, other: &Self) {
+        self.use_runs_from(other.runs_from.load(Ordering::Relaxed));
+        let mut blocks = other.blocks.write();
+        self.blocks.write().created = blocks.created;
+        blocks.created += 1;
+    }
+
+    /// Moves a closed file of another store to the place of a block, whose `writer` the caller holds. Current readers can
+    /// continue.
+    pub(super) fn replace(&self, old: &BlockFile, new: &BlockFile) -> Result<(), BlockError> {
+        let (bucket, mut blocks) = (old.bucket, self.blocks.write());
+        self.open.replace(bucket, &new.path, &old.path)?;
+        old.note_deleted();
+        let file = BlockFile::new(bucket, old.path.clone(), new.meta());
+        blocks.files.insert(bucket, Arc::new(file));
+        drop(blocks);
+        self.batches.remove_block(old.meta().block_id);
+        self.columns.remove_block(old.meta().block_id);
+        for dir in [Some(&*self.dir), new.path.parent()].into_iter().flatten() {
+            self.disk.sync_dir(dir)?;
+        }
+        Ok(())
+    }
+
+    /// The files that cannot be opened, except for those that are missing.
+    ///
+    /// # Errors
+    /// When the directory cannot be listed.
+    pub fn unopenable_files(&self) -> Result<Vec<PathBuf>, BlockError> {
+        let (mut files, blocks) = (self.disk.list(&self.dir)?, self.blocks.read());
+        files.retain(|path| blocks.unopenable.keys().any(|(_, other)| other == path));
+        Ok(files)
     }
 
     fn commit_to(
@@ -343,9 +392,8 @@ impl BlockStore {
         file: &BlockFile,
         write: &BlockWrite,
         unreadable: &BTreeSet<u64>,
+        marks: Option<&Marks>,
     ) -> Result<Range<u64>, BlockError> {
-        // Before the lock, because it lists the blocks, and expiry waits for the lock while it changes that list.
-        let marks = self.marks_for(write);
         let _writer = file.lock()?;
         // The filter rules out most traces before their fragments are looked up: an eighth of the time of a commit.
         let mut traces = BTreeSet::new();
@@ -365,7 +413,7 @@ impl BlockStore {
             traces: &traces,
             unreadable,
         };
-        let Some((meta, traces)) = commit::apply(&transaction, write, &mut present, &marks)? else {
+        let Some((meta, traces)) = commit::apply(&transaction, write, &mut present, marks)? else {
             transaction.abort().map_err(redb_error)?;
             return Ok(0..0);
         };

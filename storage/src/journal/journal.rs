@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use parking_lot::{Mutex, RwLock};
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
+use spandrel_model::tenancy::ErasedTraces;
 
 use super::checkpoint::{self, CheckpointFile};
 use super::discarded::DiscardedRecords;
@@ -43,6 +44,8 @@ pub struct Journal {
     pub(crate) checkpoints: CheckpointFile,
     /// Discarded records, by shard.
     pub(crate) discarded: RwLock<DiscardedRecords>,
+    /// The traces that readers do not get. It is locked before `cache`.
+    pub(crate) erased: RwLock<Arc<ErasedTraces>>,
     pub(crate) opened_at: UnixNanos,
     /// The first bucket that no loss of records has touched.
     pub(crate) lost_before: AtomicU32,
@@ -59,6 +62,8 @@ pub(crate) struct Writer {
     pub(crate) next_slice: u64,
     /// An empty slice that was created in advance.
     pub(crate) spare: Option<Arc<Slice>>,
+    /// Frames may have the spans of erased traces.
+    pub(crate) checks_commits: bool,
 }
 
 impl Journal {
@@ -77,6 +82,9 @@ impl Journal {
         if frames.is_empty() {
             return Ok(Vec::new());
         }
+        let checked = writer.checks_commits.then(|| self.without_erased(frames));
+        let checked = checked.transpose()?;
+        let frames = checked.as_deref().unwrap_or(frames);
         let committed = self.commit_with(&mut writer, frames, now);
         let committed = committed.map_err(|error| error.during("commit frames"));
         // Discarded records that are received again become valid again: another primary may have them. This must
@@ -309,10 +317,13 @@ impl Journal {
         if let Some(frame) = self.cache.lock().get(id) {
             return Ok(frame);
         }
+        let before = self.erased.read().erasure;
         let frame = Arc::new(self.read(id, Vec::new())?);
-        self.cache
-            .lock()
-            .insert(id, Arc::clone(&frame), frame.memory_bytes());
+        let erased = self.erased.read();
+        if erased.erasure == before {
+            let mut cache = self.cache.lock();
+            cache.insert(id, Arc::clone(&frame), frame.memory_bytes());
+        }
         Ok(frame)
     }
 
@@ -329,7 +340,9 @@ impl Journal {
             Err(error) => return Err(error.during("read a frame")),
         };
         let frame = Frame::decode_into(&bytes, buffer);
-        Ok(frame.map_err(|error| corrupt(&slice, id, error.to_string()))?)
+        let mut frame = frame.map_err(|error| corrupt(&slice, id, error.to_string()))?;
+        frame.hide(&self.erased());
+        Ok(frame)
     }
 
     /// The frames after `after` (all, when `None`) in order, at most 65,536: those that were committed and not

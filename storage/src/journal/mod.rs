@@ -15,6 +15,7 @@ use crate::disk::Disk;
 
 mod checkpoint;
 mod discarded;
+mod erasure;
 mod error;
 mod frame;
 mod horizon;
@@ -33,6 +34,7 @@ pub(crate) mod wire;
 /// Suffix of a damaged file that was set aside.
 const SET_ASIDE: &str = ".corrupt";
 
+pub use erasure::SliceRewrite;
 pub use error::{Corruption, InvalidFrame, JournalError};
 pub use frame::batch::FrameBatch;
 pub use frame::builder::FrameBuilder;

@@ -61,7 +61,7 @@ impl Journal {
     /// Deletes whole slices, starting with the oldest, as long as none of their records is needed (the highest number
     /// of each shard is below `needed_from(shard)`) and the slice is older than `recovery_window_nanos` or the
     /// journal exceeds `max_bytes`. So the size limit shortens the recovery window, but never deletes needed records.
-    /// The open slice is kept. Returns the deleted slices.
+    /// The last slice is kept, even if it is closed, because only it has the last numbers. Returns the deleted slices.
     ///
     /// # Errors
     /// [`JournalError::Disk`] when a file cannot be removed.
@@ -74,8 +74,9 @@ impl Journal {
     ) -> Result<Vec<SliceInfo>, JournalError> {
         let _upkeep = self.upkeep.lock();
         let mut bytes = self.bytes_on_disk();
-        let mut trimmed = Vec::new();
-        for slice in self.held_slices() {
+        let (mut trimmed, mut slices) = (Vec::new(), self.held_slices());
+        slices.pop();
+        for slice in slices {
             let info = slice.info(self.allocated(&slice));
             let needed = |shard: &super::record::LsnRange| shard.last >= needed_from(shard.shard);
             let last_commit = self.corrected_last_commit(&slice, now);

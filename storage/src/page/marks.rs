@@ -3,6 +3,8 @@
 //! A mark holds only for the node that stores the page. So the column is added when a page is committed to a block, and
 //! pages between nodes lack it. Pages that Spandrel 0.1 wrote or merged lack it too.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use spandrel_model::varint::put_varint;
 use spandrel_model::verdict::CERTAIN;
@@ -10,7 +12,7 @@ use spandrel_model::verdict::CERTAIN;
 use super::error::{PageError, corrupt};
 use super::field::MARKS;
 use super::layout::GroupWriter;
-use super::{EncodedPage, FragmentHead, PageReader};
+use super::{EncodedPage, FragmentHead, PageReader, PlacedFragment};
 use crate::wire::Wire;
 
 /// What a count of spans must know about a fragment.
@@ -47,6 +49,21 @@ impl FragmentMark {
 }
 
 impl EncodedPage {
+    /// A page with some of its fragments, and with their marks if it has any.
+    pub(crate) fn part(&self, fragments: &[PlacedFragment]) -> Result<Self, PageError> {
+        if fragments.len() == self.fragments.len() {
+            return Ok(self.clone());
+        }
+        let mut part = self.only(fragments)?;
+        if let Some(marks) = PageReader::open(&self.bytes)?.marks()? {
+            let keys = self.fragments.iter().map(|fragment| fragment.head.key());
+            let marks: BTreeMap<_, _> = keys.zip(marks).collect();
+            part.bytes =
+                part.marked(&|head| marks.get(&head.key()).copied().unwrap_or_default())?;
+        }
+        Ok(part)
+    }
+
     /// The bytes of the page with a mark for each fragment.
     pub(crate) fn marked(
         &self,

@@ -133,6 +133,8 @@ reasons! {
         SpanTooLarge => "span_too_large", "span with its resource and scope is larger than 524288 bytes";
         /// The request repeats large resources over too many scopes.
         ContextsTooLarge => "contexts_too_large", "resources and scopes, counted for each pair of them, take more than 1048576 bytes and 8 times the request";
+        /// An administrator has erased its trace.
+        Erased => "erased", "its trace was erased";
     }
 }
 

@@ -67,14 +67,23 @@ impl Kind {
     pub const COLD_DAY: Self = Self::new("cold_day", "manifests", Named);
     /// Archives of which the nodes keep copies, by their times and tenant.
     pub const RESTORE: Self = Self::new("restore", "restore", Named);
+    /// The sweeps of objects that no manifest names.
+    pub const COLD_SWEEP: Self = Self::new("cold", "sweep", Cluster("sweep"));
+    /// The ids of erased traces, by a random name.
+    pub const ERASED: Self = Self::new("erased", "erased traces", Named);
+    /// The number of the last erasure.
+    pub const ERASURE: Self = Self::new("erasure", "erasure", Cluster("last"));
+    /// The progress of an erasure, by node or for the store.
+    pub const ERASURE_REPORT: Self = Self::new("erasure_report", "progress of the erasure", Named);
 
-    /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store.
-    pub const NOT_SAVED: [Self; 5] = [
+    /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store and of the nodes.
+    pub const NOT_SAVED: [Self; 6] = [
         Self::TOKEN,
         Self::SIGN_IN,
         Self::COLD,
         Self::COLD_DAY,
         Self::RESTORE,
+        Self::ERASURE_REPORT,
     ];
 
     /// Declares a kind.

@@ -4,6 +4,7 @@
 mod cold;
 mod cold_origin;
 mod cold_revision;
+mod cold_sweeps;
 mod indexed_keys;
 mod kind;
 mod policy_file;
@@ -22,6 +23,7 @@ use serde::de::DeserializeOwned;
 pub use cold::{ColdDay, ColdTier, Restore};
 pub use cold_origin::{Adoption, ColdOrigin};
 pub use cold_revision::{ColdRevision, OwnRevisions};
+pub use cold_sweeps::ColdSweeps;
 pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;

@@ -4,6 +4,7 @@
 mod access;
 mod allowed_samplers;
 mod deleted;
+mod erasure;
 mod kept_from;
 mod limit;
 mod limits;
@@ -23,6 +24,7 @@ pub use access::{
 };
 pub use allowed_samplers::{AllowedSamplers, SamplersChange};
 pub use deleted::{ArchivesLeft, DeletedTenant, DeletionView};
+pub use erasure::{ErasedList, ErasedTraces, Erasure, ErasureReport, ErasureStep, ErasureView};
 pub use kept_from::KeptFrom;
 pub use limit::{InvalidLimits, Limit, Setting};
 pub(crate) use limits::check_tier_name;

@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AllowedSamplers, Author, DeletionView, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals,
-    Setting,
+    AllowedSamplers, Author, DeletionView, ErasureView, Limit, LimitsChange, LimitsFile, Origin,
+    SamplingGoals, Setting,
 };
 use crate::error::PortError;
-use crate::ids::{NodeId, TenantId, UnixNanos};
+use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 
 /// How far a change of limits may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +170,20 @@ pub trait Tenants: Send + Sync {
     /// # Errors
     /// `NotFound`.
     async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError>;
+
+    /// Hides traces of a tenant, and has all nodes and the store remove them. That also checks the traces of earlier calls.
+    ///
+    /// # Errors
+    /// `NotFound`; `Invalid` for too many traces or a store that is only read; `Unavailable`, also while a node is older.
+    async fn erase(
+        &self,
+        author: &Author,
+        tenant: &TenantId,
+        traces: &[TraceId],
+    ) -> Result<(), PortError>;
+
+    /// The progress of the last erasure.
+    fn erasure(&self) -> ErasureView;
 
     /// The probability that this node tells each service with a target, by tenant and name.
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64>;

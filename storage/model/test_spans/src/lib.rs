@@ -1,9 +1,13 @@
 //! Builds OTLP attributes and requests for the tests and benchmarks of all crates. The program does not contain it.
 
+mod secret;
+
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use prost::Message;
+
+pub use self::secret::has_secret;
 
 /// An attribute of any type.
 pub fn pair(key: &str, value: Value) -> KeyValue {

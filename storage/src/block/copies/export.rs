@@ -209,7 +209,7 @@ impl BlockStore {
         Ok(())
     }
 
-    pub(super) fn summary_of_fragment(
+    pub(crate) fn summary_of_fragment(
         &self,
         view: &View,
         bucket: Bucket,
@@ -228,7 +228,7 @@ impl BlockStore {
 }
 
 /// A verified page, with its resources and scopes.
-pub(super) fn whole_page(
+pub(crate) fn whole_page(
     view: &View,
     bucket: Bucket,
     (tenant, page): (u16, u64),

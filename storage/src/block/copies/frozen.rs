@@ -210,19 +210,7 @@ impl FrozenBlock {
                 return Ok(None);
             }
             let whole = whole_page(&self.view, self.bucket, (tenant.number, page))?;
-            if wanted.len() == whole.fragments.len() {
-                return Ok(Some(whole));
-            }
-            let mut part = whole.only(&wanted).map_err(&failed)?;
-            let marks = PageReader::open(&whole.bytes).and_then(|mut reader| reader.marks());
-            if let Some(marks) = marks.map_err(&failed)? {
-                let keys = whole.fragments.iter().map(|fragment| fragment.head.key());
-                let marks: BTreeMap<_, _> = keys.zip(marks).collect();
-                let marked =
-                    part.marked(&|head| marks.get(&head.key()).copied().unwrap_or_default());
-                part.bytes = marked.map_err(&failed)?;
-            }
-            Ok(Some(part))
+            whole.part(&wanted).map(Some).map_err(&failed)
         })
     }
 

@@ -137,12 +137,12 @@ impl Present<'_> {
 }
 
 /// Writes everything that is not `present` in an open transaction, except the locators. Returns the new counters and the
-/// traces of the new fragments; `None` when there was nothing new.
+/// traces of the new fragments; `None` when there was nothing new. Without `marks`, the pages keep those that they have.
 pub(crate) fn apply(
     transaction: &WriteTransaction,
     write: &BlockWrite,
     present: &mut Present<'_>,
-    marks: &Marks,
+    marks: Option<&Marks>,
 ) -> Result<Option<(Meta, Vec<TraceId>)>, BlockError> {
     let mut meta = get_meta(transaction)?;
     let tenant = tenant_number(transaction, &write.tenant)?;
@@ -166,7 +166,7 @@ pub(crate) fn apply(
             all if all == page.fragments.len() => page,
             _ => {
                 let invalid = |_| BlockError::Invalid { part: "page" };
-                stripped = page.only(&new_fragments).map_err(invalid)?;
+                stripped = page.part(&new_fragments).map_err(invalid)?;
                 &stripped
             }
         };
@@ -174,8 +174,9 @@ pub(crate) fn apply(
         meta.spans += u64::from(page.span_count);
         let latest_start = latest_start(page, &new_summaries);
         meta.cover(page.min_start, latest_start);
-        let marked = marks.add_to(page)?;
-        put_page(transaction, tenant, meta.last_page, &marked, latest_start)?;
+        let marked = marks.map(|marks| marks.add_to(page)).transpose()?;
+        let stored = marked.as_ref().unwrap_or(page);
+        put_page(transaction, tenant, meta.last_page, stored, latest_start)?;
         let sequence_of = |key: &Key| sequences.get(key).copied().unwrap_or(0);
         let place = (tenant, meta.last_page);
         add_locators(&mut present.added, place, &page.fragments, &sequence_of);

@@ -3,4 +3,7 @@
 pub(crate) mod commit;
 pub(crate) mod marks;
 pub(crate) mod prune;
+pub(crate) mod rewrite;
+#[cfg(test)]
+mod rewrite_test;
 pub(crate) mod seal;

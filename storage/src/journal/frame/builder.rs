@@ -313,7 +313,7 @@ impl FrameBuilder {
 
 /// Writes the part of a row after its context: the offset of the trace id in the span plus one (0 when the id is not
 /// in the span and follows instead), the length of the span, and the span.
-fn put_row(raw: &mut Vec<u8>, trace_id: TraceId, span: &[u8]) {
+pub(super) fn put_row(raw: &mut Vec<u8>, trace_id: TraceId, span: &[u8]) {
     // Every exporter writes field 1 first, which places the id at offset 2.
     let id_at = |at: usize| span.get(at..at + 16) == Some(&trace_id.0[..]);
     let found = if id_at(2) {

@@ -181,17 +181,21 @@ impl EncodedFrame {
     /// As [`Self::parse`].
     pub fn parse_both(bytes: Bytes) -> Result<(Self, Frame), InvalidFrame> {
         let frame = Frame::decode(&bytes)?;
-        let kinds = bytes.get(1).copied().unwrap_or_default();
-        let encoded = Self {
+        let encoded = Self::of(bytes, &frame)?.with_filter(filter_of(&frame));
+        Ok((encoded, frame))
+    }
+
+    /// The bytes of a frame with the facts about their content, without a filter.
+    pub(crate) fn of(bytes: Bytes, frame: &Frame) -> Result<Self, InvalidFrame> {
+        Ok(Self {
             raw_bytes: frame.raw_bytes(),
-            kinds,
+            kinds: frame.kinds(),
             ranges: frame.ranges(),
             verdicts: frame.verdict_keys()?,
             scan: Bytes::new(),
-            filter: filter_of(&frame).map(Arc::new),
+            filter: None,
             bytes,
-        };
-        Ok((encoded, frame))
+        })
     }
 
     /// True when the frame was numbered after it was built. It cannot be numbered again.

@@ -5,6 +5,7 @@
 pub(crate) mod batch;
 pub(crate) mod builder;
 pub(crate) mod encoded;
+mod erased;
 pub(crate) mod filters;
 pub(crate) mod numbering;
 pub(crate) mod scan;

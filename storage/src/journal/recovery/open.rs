@@ -86,6 +86,7 @@ impl Journal {
             filters: Mutex::new(FrameFilters::new(filter_bytes)),
             discarded: RwLock::new(checkpoints.discarded()?),
             checkpoints,
+            erased: RwLock::default(),
             opened_at: now,
             lost_before: files.lost_before.into(),
             trimmed_until: 0.into(),
@@ -263,6 +264,7 @@ impl Found {
             next_sequence: last.max().map_or(FIRST_SEQUENCE, |last| last + 1),
             next_slice: self.highest_id + 1,
             spare,
+            checks_commits: false,
         }
     }
 }
