@@ -11,6 +11,7 @@
 //! | `tenants` | tokens, access, and the record of changes |
 //! | `linker` | keeps the traces that are linked to a failed one |
 //! | `dry_run` | replays the journal under a policy that is tried |
+//! | `erasure` | removes erased traces from the files of this node, and from the store |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
 //! | `locator_runs` | when large blocks may take a form that 0.2 cannot read |
 //! | `shortages` | the memory and the journal that a node would need, if it has too little |
@@ -41,6 +42,7 @@ mod counts;
 mod credit_account;
 pub mod directory;
 mod dry_run;
+mod erasure;
 mod housekeeping;
 mod identity;
 mod index_lag;

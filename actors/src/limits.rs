@@ -287,3 +287,16 @@ pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;
 /// Seconds after its upgrade in which a node does not end the possibility of a rollback merely to write less: a day has the
 /// peak of the traffic.
 pub const ROLLBACK_SECONDS: u64 = 86_400;
+/// Milliseconds between two looks for work while an erasure is under way.
+pub const ERASURE_ROUND_MS: u64 = 500;
+/// The least time between two reports of progress in milliseconds: each is a change of the settings.
+pub const ERASURE_REPORT_MS: u64 = 2_000;
+/// The longest pause after an erasure has failed in the store, in milliseconds. Each sweep of the store ends the running uploads, so
+/// a sweep that keeps failing must leave them time. A new request ends the pause.
+pub const ERASURE_LONGEST_RETRY_MS: u64 = 3_600_000;
+/// Milliseconds after an erasure in which commits still look for its traces: far longer than an export can be on its way.
+pub const ERASURE_STRAGGLER_MS: u64 = 300_000;
+/// Damaged files that the report of a node names.
+pub const NAMED_UNREADABLE_FILES: usize = 20;
+/// Objects that a sweep deletes between two checks that it still may.
+pub const STRAYS_AT_ONCE: usize = 64;

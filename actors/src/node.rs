@@ -237,6 +237,10 @@ impl Node {
         // The replay decides traces, by the tiers of their tenants.
         shared.quotas.limits(&state);
         let shared = Arc::new(shared);
+        // Its pass may be done, while other nodes do not know of the erasure yet.
+        if !shared.erased(&state).tenants.is_empty() {
+            shared.storage.journal.check_commits();
+        }
         member.compare_journals(&shared).await?;
         let worker = Arc::clone(&shared);
         let (recovered, cost) = env

@@ -25,10 +25,11 @@ struct Progress {
     warned: HashMap<Bucket, Version>,
 }
 
-/// A block has something to remove only if this has changed: its last page, the number of retentions that are over for its
+/// A block has something to remove only if this has changed: its id, its last page, the number of retentions that are over for its
 /// hour, the settings, and whether deletions still obey earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Version {
+    block_id: u64,
     last_page: u64,
     expired: usize,
     /// The number of tenants that have used up their storage, and keep later hours only.
@@ -90,6 +91,7 @@ impl Expiry<'_> {
         let is_over = |seconds: &&u64| self.is_over(block.bucket, **seconds);
         let firsts = self.kept_from.values();
         Version {
+            block_id: block.block_id,
             last_page: block.last_page,
             expired: self.periods.iter().filter(is_over).count(),
             full: firsts.filter(|first| block.bucket < **first).count(),
@@ -188,6 +190,7 @@ mod tests {
 
     const BUCKET: Bucket = Bucket(7);
     const VERSION: Version = Version {
+        block_id: 1,
         last_page: 3,
         expired: 1,
         full: 0,

@@ -15,6 +15,7 @@ use crate::clock::ClockWatch;
 use crate::cold::{ColdNode, ColdServer};
 use crate::controller::Controller;
 use crate::counts::{Beginning, CountsNode};
+use crate::erasure::Eraser;
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::linker;
 use crate::locator_runs::LocatorRuns;
@@ -172,6 +173,14 @@ pub(crate) async fn start_actors(
         env: shared.env.clone(),
         member: member.clone(),
     };
+    let eraser = Eraser {
+        shared: Arc::clone(&shared),
+        changes: changes.clone(),
+        pages: pages.clone(),
+        cold: Arc::clone(&cold),
+        options: Arc::clone(&options),
+    };
+    shared.spawn_job("erasure", eraser.run());
     let runs = LocatorRuns::new(Arc::clone(&shared), changes, &options.data_dir, boot).await;
     let sweeper = Sweeper::new(
         Arc::clone(&shared),

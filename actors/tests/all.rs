@@ -11,6 +11,7 @@ mod counts;
 mod deletion;
 mod dropped;
 mod dry_run;
+mod erasure;
 mod error_reserve;
 mod fairness;
 mod flows;

@@ -113,3 +113,7 @@ pub const SHIPMENT_GRACE_MS: u64 = 10_000;
 pub const EARLIER_PARTS_PAUSE_MS: u64 = 1_000;
 /// Most milliseconds between two attempts to examine a block of 0.2, while the disk fails or is full.
 pub const MAX_EXAMINING_PAUSE_MS: u64 = 60_000;
+/// Erased traces that are looked up at once: their locations are in memory together.
+pub const ERASED_LOOKUPS: usize = 1_000;
+/// The pause before a block that was written again looks whether its copy or comparison has ended.
+pub(crate) const BUSY_BLOCK_PAUSE: std::time::Duration = std::time::Duration::from_millis(250);

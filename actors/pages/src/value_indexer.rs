@@ -7,9 +7,9 @@ use std::sync::Arc;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{Shared, Stage};
-use spandrel_storage::block::{BlockError, BlockInfo};
-use spandrel_storage::values::IndexPolicy;
+use spandrel_runtime::{Shared, Stage, indexed_values};
+use spandrel_storage::block::{BlockError, BlockInfo, BlockStore};
+use spandrel_storage::values::{IndexPolicy, ValueIndex};
 
 use crate::error::WriteError;
 use crate::limits::{FILLED_FRAMES, OLD_VALUE_SPANS, VALUE_STEP_SPANS};
@@ -39,7 +39,10 @@ pub(crate) async fn catch_up(
         while !is_old || old_spans < OLD_VALUE_SPANS {
             let (worker, info) = (Arc::clone(shared), block.clone());
             let state = Arc::clone(state);
-            let step = shared.block(Stage::Index, move || index_step(&worker, &state, &info));
+            let step = shared.block(Stage::Index, move || {
+                let storage = &worker.storage;
+                index_step(&worker, &state, (&storage.blocks, &storage.values), &info)
+            });
             match step.await {
                 Ok(Some(spans)) => old_spans += if is_old { spans } else { 0 },
                 Ok(None) => break,
@@ -54,19 +57,36 @@ pub(crate) async fn catch_up(
     first_error.map_or(Ok(()), Err)
 }
 
+/// Indexes all pages of a block outside the node's own storage.
+pub async fn index_values(
+    shared: &Arc<Shared>,
+    state: &Arc<ClusterState>,
+    (blocks, values): (&Arc<BlockStore>, &Arc<ValueIndex>),
+    block: &BlockInfo,
+) -> Result<(), WriteError> {
+    loop {
+        let (worker, state, block) = (Arc::clone(shared), Arc::clone(state), block.clone());
+        let (blocks, values) = (Arc::clone(blocks), Arc::clone(values));
+        let step = move || index_step(&worker, &state, (&blocks, &values), &block);
+        if shared.block(Stage::Index, step).await?.is_none() {
+            return Ok(());
+        }
+    }
+}
+
 /// Adds the next pages of a block, and returns the number of their spans. When all of them are indexed and the block is
 /// sealed, it leaves one run; `None` when nothing more is to do.
 fn index_step(
     shared: &Shared,
     state: &ClusterState,
+    (blocks, values): (&BlockStore, &ValueIndex),
     block: &BlockInfo,
 ) -> Result<Option<u64>, WriteError> {
-    let (blocks, values) = (&shared.storage.blocks, &shared.storage.values);
     let (bucket, block_id) = (block.bucket, block.block_id);
     let coverage = values.coverage(bucket, block_id);
     if coverage.up_to < block.last_page {
         let (policy, keys) = (
-            policy(shared, state, block)?,
+            policy(shared, state, (blocks, values), block)?,
             values.key_chooser(bucket, block_id),
         );
         let hashed =
@@ -88,11 +108,12 @@ fn index_step(
 fn policy(
     shared: &Shared,
     state: &ClusterState,
+    (blocks, values): (&BlockStore, &ValueIndex),
     block: &BlockInfo,
 ) -> Result<impl Fn(&TenantId) -> IndexPolicy, BlockError> {
     let limits = shared.quotas.limits(state);
     let indexed = if limits.has_any(&[Limit::IndexValues]) {
-        shared.storage.indexed_values(block)?
+        indexed_values(blocks, values, block)?
     } else {
         BTreeMap::new()
     };

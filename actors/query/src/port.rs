@@ -13,10 +13,11 @@ use spandrel_model::services::{
 use spandrel_model::settings::VERSION_0_3;
 
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
-use spandrel_model::tenancy::Limit;
+use spandrel_model::tenancy::{Erasure, Limit};
 use spandrel_runtime::StoredTraces;
 
 use crate::coordinator::{Coordinator, Weight};
+use crate::coverage::missing_part;
 use crate::kinds::trace::{Fetch, Gathered, Marks};
 use crate::limits::{LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
 use crate::plan::lacking_cells;
@@ -85,7 +86,19 @@ impl Query for Coordinator {
                 LOOKUP_TIMEOUT_MS,
             )
             .await?;
+        let (state, range) = (self.state(), request.range());
+        let has_erased = !self
+            .local()
+            .shared
+            .erased(&state)
+            .of_tenant(&request.tenant)
+            .is_empty();
         let mut answer = self.list(request, query.deadline).await?;
+        if has_erased && Erasure::is_under_way(&*state) {
+            let reason = "traces are being erased, and the list may still have their names";
+            let part = missing_part(self.parts.node, range, reason);
+            answer.receipt.missing.push(part);
+        }
         query.conclude(&mut answer.receipt, None);
         Ok(answer)
     }
@@ -148,6 +161,10 @@ impl Query for Coordinator {
         trace_id: TraceId,
     ) -> Result<DecisionView, PortError> {
         self.check_not_deleted(tenant)?;
+        if self.is_erased(tenant, trace_id) {
+            let erased = PortError::new(ErrorClass::NotFound, "not_found", "the trace was erased");
+            return Err(erased.with_tenant(tenant));
+        }
         match self.promote_on_primary(tenant, trace_id).await {
             Err(error) if error.class == ErrorClass::NotFound => {
                 self.earlier_keep(tenant, trace_id).await?.ok_or(error)

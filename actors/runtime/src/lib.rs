@@ -68,4 +68,4 @@ pub use storage::recent_summaries::RecentSummaries;
 pub use storage::removals::RemovalMark;
 pub use storage::stored_traces::StoredTraces;
 pub use storage::unexamined::Unexamined;
-pub use storage::{KnownVerdicts, Storage, Unreadable, Upgrade, ignore_damage};
+pub use storage::{KnownVerdicts, Storage, Unreadable, Upgrade, ignore_damage, indexed_values};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::credit::CreditPool;
 use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
-use spandrel_model::tenancy::Limit;
+use spandrel_model::tenancy::{ErasedTraces, Erasure, Limit};
 use spandrel_raft::ClusterState;
 
 use crate::admission::background::{Background, Load};
@@ -22,6 +22,7 @@ use crate::env::jobs::Jobs;
 use crate::flow_inbox::FlowInbox;
 use crate::quotas::Quotas;
 use crate::series_cache::SeriesCache;
+use crate::settings::derived::Derived;
 use crate::settings::in_force::SettingsInForce;
 use crate::settings::rules_in_force::RulesInForce;
 use crate::settings::samplers::Samplers;
@@ -56,6 +57,8 @@ pub struct Shared {
     pub rules: RulesInForce,
     pub samplers: Samplers,
     pub gauges: Gauges,
+    /// The settings that were last searched for a new erasure.
+    erasures: Derived<()>,
     stages: StageCounters,
     jobs: Jobs,
 }
@@ -86,6 +89,7 @@ impl Shared {
             series_cache: SeriesCache::new(MemoryBudget { credit_bytes }),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
+            erasures: Derived::default(),
             stages: StageCounters::new(),
             jobs: Jobs::default(),
             env,
@@ -133,6 +137,17 @@ impl Shared {
             Some(seconds) => self.storage.expired_before(self.env.now(), seconds),
         };
         expired.max(self.quotas.kept_from(tenant))
+    }
+
+    /// The erased traces in these settings or in later ones. The journal hides them from then on.
+    pub fn erased(&self, state: &ClusterState) -> Arc<ErasedTraces> {
+        let journal = &self.storage.journal;
+        self.erasures.get(state, |state| {
+            if Erasure::last(state) > journal.erased().erasure {
+                journal.hide(ErasedTraces::of(state));
+            }
+        });
+        journal.erased()
     }
 
     /// The start of the recovery window. Like the trimming of journals, it does not follow a leap of the clock.

@@ -65,13 +65,22 @@ impl ColdNode {
         store: &Store,
         head: &Arc<Head>,
     ) -> Result<(), ColdError> {
-        let traces = match head.continued_request() {
-            Some(request) => decode_continued(&store.read(&request).await?.concat())?,
-            None => self.derive_list(store, head).await?,
-        };
-        let id = head.entry.id.clone();
+        let (traces, id) = (self.list_of(store, head).await?, head.entry.id.clone());
         self.with_catalogue(move |catalogue| catalogue.set_continued(&id, &traces))
             .await
+    }
+
+    /// The traces that an archive continues.
+    pub(super) async fn list_of(
+        &self,
+        store: &Store,
+        head: &Arc<Head>,
+    ) -> Result<Vec<ContinuedTrace>, ColdError> {
+        match head.continued_request() {
+            Some(request) => Ok(decode_continued(&store.read(&request).await?.concat())?),
+            None if head.vocabulary_request().is_some() => Ok(Vec::new()),
+            None => self.derive_list(store, head).await,
+        }
     }
 
     async fn derive_list(

@@ -8,7 +8,7 @@ use spandrel_storage::archive::ArchiveError;
 use spandrel_storage::block::BlockError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ColdError {
+pub(crate) enum ColdError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(

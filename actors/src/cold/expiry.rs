@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, Update};
 use spandrel_model::tenancy::DeletedTenant;
-use spandrel_runtime::{ListedObject, Store};
+use spandrel_runtime::Store;
 use spandrel_storage::archive::names;
 
 use super::error::ColdError;
@@ -25,12 +25,28 @@ async fn delete_in(
     objects
         .retain(|object| is_gone(names::bucket_and_hash(&object.name).map(|(bucket, _)| bucket)));
     // Heads go first: a cluster that starts from the store takes each head for a whole archive.
-    let is_head = |object: &ListedObject| names::archive_of_head(&object.name).is_some();
-    let (heads, bodies): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_head);
-    for objects in [heads, bodies] {
+    objects.sort_by_key(|object| names::archive_of_head(&object.name).is_none());
+    delete_all(
+        store,
+        &Vec::from_iter(objects.into_iter().map(|object| object.name)),
+    )
+    .await
+}
+
+/// Deletes objects. Neighbours go at once only if all are manifests, heads or bodies.
+pub(super) async fn delete_all(store: &Store, objects: &[String]) -> Result<(), ColdError> {
+    let kind = |name: &str| {
+        (
+            name.starts_with(names::MANIFESTS),
+            names::archive_of_head(name).is_some(),
+        )
+    };
+    for objects in objects.chunk_by(|a, b| kind(a) == kind(b)) {
         for objects in objects.chunks(DOWNLOADS_AT_ONCE) {
-            let deletions = objects.iter().map(|object| store.delete(&object.name));
-            try_join_all(deletions.collect::<Vec<_>>()).await?;
+            try_join_all(Vec::from_iter(
+                objects.iter().map(|name| store.delete(name)),
+            ))
+            .await?;
         }
     }
     Ok(())
@@ -56,7 +72,7 @@ impl ColdNode {
 
     /// The store for the next deletions. Deleting months takes a while, in which a retention may become longer or the store
     /// be taken over.
-    async fn store_of_leader(&self) -> Result<OwnStore, ColdError> {
+    pub(super) async fn store_of_leader(&self) -> Result<OwnStore, ColdError> {
         let own = self.own_store().await?;
         if !self.is_leader().await {
             return Err(ColdError::Later("this node is no longer the leader"));

@@ -25,7 +25,7 @@ const CHECKS_PER_HOUR: u64 = 60;
 
 impl ColdNode {
     /// Whether this node leads and is not cut off. Otherwise it may not know that a retention is longer again.
-    pub(super) async fn is_leader(&self) -> bool {
+    pub(crate) async fn is_leader(&self) -> bool {
         self.member.settings.leads() && self.contact.is_fresh().await
     }
 

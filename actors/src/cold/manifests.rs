@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::Bucket;
-use spandrel_model::settings::{ClusterSetting, ColdDay, ColdTier, Difference, Update};
+use spandrel_model::settings::{ClusterSetting, ColdDay, ColdSweeps, ColdTier, Difference, Update};
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::{Manifest, names};
@@ -55,6 +55,9 @@ impl ColdNode {
             }
             if number != in_force {
                 continue;
+            }
+            if own.sweeps.is_under_way() || ColdSweeps::of(&*state) != own.sweeps {
+                return Err(ColdError::Later("an erasure has swept the store meanwhile"));
             }
             let next = self.write_manifest(own, &manifest).await?;
             // This checks the store again: a directory that was unmounted has taken the writes and ignored the deletions.

@@ -15,6 +15,7 @@
 //! | `saved`, `founding` | writes the settings to the store, and founds a cluster from them |
 //! | `adoption`, `inventory`, `rehearsal` | takes a store over, or follows it without writing |
 //! | `gaps`, `losses` | finds the archives that a store lacks, and mends or reports them |
+//! | `erasure` | writes archives again without erased traces, and deletes the objects that no manifest names |
 //! | `port`, `switch`, `work`, `peers`, `usage` | serves the commands of operators, over all nodes |
 //!
 //! The work runs in jobs and not in actors, because a node that stops must cancel a request to a slow store. Nothing here
@@ -24,6 +25,7 @@ mod adoption;
 mod continued;
 mod coverage;
 mod download;
+mod erasure;
 mod error;
 mod expiry;
 mod founding;
@@ -283,7 +285,7 @@ impl ColdNode {
     }
 
     /// Takes memory credit, at most a quarter of the pool. It does not queue, because spans from clients come first.
-    async fn credit(&self, bytes: u64) -> Result<Credit, ColdError> {
+    pub(crate) async fn credit(&self, bytes: u64) -> Result<Credit, ColdError> {
         let (pool, attempts) = (&self.shared.pool, COLD_CREDIT_WAIT_MS / COLD_RETRY_MS);
         for _ in 0..attempts {
             if let Some(credit) = pool.try_take(bytes.min(pool.capacity() / COLD_CREDIT_SHARE)) {

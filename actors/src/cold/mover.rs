@@ -93,6 +93,11 @@ enum Pass {
 }
 
 impl Mover {
+    /// Returns when the block that is being handled is done.
+    pub(super) async fn await_turn(&self) {
+        drop(self.turn.lock().await);
+    }
+
     fn is_urgent(&self) -> bool {
         self.urgent.load(Ordering::Relaxed) > 0
     }

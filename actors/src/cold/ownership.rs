@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_model::settings::{
-    ClusterSetting, ColdRevision, ColdTier, OwnRevisions, Update, VERSION_0_3,
+    ClusterSetting, ColdRevision, ColdSweeps, ColdTier, OwnRevisions, Update, VERSION_0_3,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{ColdSettings, Store, StoreError};
@@ -30,6 +30,8 @@ pub(super) struct OwnStore {
     pub(super) store: Store,
     /// The settings that name it.
     pub(super) tier: ColdTier,
+    /// The sweeps until then.
+    pub(super) sweeps: ColdSweeps,
 }
 
 impl OwnStore {
@@ -41,14 +43,18 @@ impl OwnStore {
 impl ColdNode {
     /// Opens the store for writing.
     pub(super) async fn own_store(&self) -> Result<OwnStore, ColdError> {
-        let settings = self.settings();
+        let (settings, sweeps) = (self.settings(), ColdSweeps::of(&*self.state()));
         let tier = settings.tier.clone().ok_or(ColdError::Off)?;
         let store = self.shared.cold.store(tier.url.as_deref())?;
         self.check_store(tier.url.as_deref()).await?;
         if settings.is_adopting {
             return Err(ADOPTING);
         }
-        Ok(OwnStore { store, tier })
+        Ok(OwnStore {
+            store,
+            tier,
+            sweeps,
+        })
     }
 
     /// The check. Returns the last revisions of the store. A rehearsal accepts any owner and any revision, because none

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use spandrel_model::amount::format_rounded_size;
 use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, Restore};
+use spandrel_model::tenancy::Erasure;
 use spandrel_runtime::Stage;
 use spandrel_storage::archive::{BodyObject, names, shards_to_read};
 
@@ -38,12 +39,17 @@ impl ColdNode {
         let (restores, cold) = (self.restores(), &self.shared.cold);
         let (applied, hour) = (self.state().applied_index, self.current_bucket());
         let basis = || Some((applied, hour, restores.len(), cold.restored.bytes()));
-        if restores.is_empty() || self.shared.pressure.disk.is_short() {
+        let is_erasing = Erasure::is_under_way(&*self.state());
+        if restores.is_empty() || is_erasing || self.shared.pressure.disk.is_short() {
             self.keep_copies(BTreeSet::new()).await?;
             let is_full = "the disk is nearly full, so this node keeps no restored archives";
-            return restores
-                .first()
-                .map_or(Ok(()), |_| Err(ColdError::Node(is_full.to_owned())));
+            return match restores.first() {
+                None => Ok(()),
+                Some(_) if is_erasing => Err(ColdError::Later(
+                    "archives are restored once the erasure of traces has ended",
+                )),
+                Some(_) => Err(ColdError::Node(is_full.to_owned())),
+            };
         }
         if done.0 == basis() {
             return Ok(());
@@ -62,7 +68,7 @@ impl ColdNode {
         Ok(())
     }
 
-    async fn keep_copies(&self, wanted: BTreeSet<String>) -> Result<(), ColdError> {
+    pub(super) async fn keep_copies(&self, wanted: BTreeSet<String>) -> Result<(), ColdError> {
         if self.shared.cold.restored.bytes() == 0 {
             return Ok(());
         }

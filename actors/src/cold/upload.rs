@@ -44,18 +44,26 @@ impl ColdNode {
         Ok(self.shared.block(Stage::Archive, freeze).await?)
     }
 
-    /// Counts and verifies all spans of a block, and keeps the result in the catalogue.
-    pub(super) async fn count(&self, source: &Arc<ArchiveSource>) -> Result<Census, ColdError> {
+    /// Counts and verifies all spans of a block.
+    pub(super) async fn take_census(
+        &self,
+        source: &Arc<ArchiveSource>,
+    ) -> Result<Census, ColdError> {
         let mut taker = CensusTaker::default();
-        let census = loop {
+        loop {
             let (source, _credit) = (Arc::clone(source), self.credit(COUNT_CREDIT_BYTES).await?);
             let step = move || (source.block.count(&mut taker), taker);
             match self.paced(step).await {
-                (Ok(Some(census)), _) => break census,
+                (Ok(Some(census)), _) => return Ok(census),
                 (Ok(None), rest) => taker = rest,
                 (Err(error), _) => return Err(error.into()),
             }
-        };
+        }
+    }
+
+    /// Takes the census of one of the node's blocks, and keeps it in the catalogue.
+    pub(super) async fn count(&self, source: &Arc<ArchiveSource>) -> Result<Census, ColdError> {
+        let census = self.take_census(source).await?;
         let (blocks, bucket) = (
             Arc::clone(&self.shared.storage.blocks),
             source.block.bucket(),
@@ -105,7 +113,7 @@ impl ColdNode {
         fault.map_or(Ok(()), Err)
     }
 
-    async fn write_archive(
+    pub(super) async fn write_archive(
         &self,
         store: &Store,
         source: &Arc<ArchiveSource>,

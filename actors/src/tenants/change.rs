@@ -231,7 +231,7 @@ fn set_legacy(state: &ClusterState, expected_version: u32, rules: Vec<AttributeR
     })
 }
 
-pub(super) fn unavailable(reason: &dyn std::fmt::Display) -> PortError {
+pub(crate) fn unavailable(reason: &dyn std::fmt::Display) -> PortError {
     PortError::unavailable("settings", reason.to_string(), PRESSURE_RETRY_MS)
 }
 

@@ -8,9 +8,11 @@ use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use spandrel_model::cold::Cold;
 use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
+use spandrel_model::tenancy::ErasureView;
 use spandrel_model::tenancy::{
     AppliedChange, Author, Consent, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView,
     LimitsFile, LossView, OwnLimits, TenantView, Tenants, Tier,
@@ -324,6 +326,21 @@ impl Tenants for TenantsPort {
         accepts_loss: bool,
     ) -> Result<(), PortError> {
         self.delete_tenant(author, tenant, accepts_loss).await
+    }
+
+    async fn erase(
+        &self,
+        author: &Author,
+        tenant: &TenantId,
+        traces: &[TraceId],
+    ) -> Result<(), PortError> {
+        self.changes
+            .erase(&self.shared, author, (tenant, traces))
+            .await
+    }
+
+    fn erasure(&self) -> ErasureView {
+        self.changes.erasure_view()
     }
 
     async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError> {

@@ -21,7 +21,7 @@ mod token;
 
 pub(crate) use access::AccessPort;
 pub(crate) use callers::Callers;
-pub(crate) use change::Changes;
+pub(crate) use change::{Changes, unavailable};
 pub(crate) use expiry::TokenExpiries;
 pub(crate) use limits::TenantsPort;
 pub(crate) use peers::Peers;

@@ -1,4 +1,4 @@
 //! Accidents with the cold store lose no data, and each has a way out.
 
 mod lost_archives;
-mod old_copy;
+pub(crate) mod old_copy;

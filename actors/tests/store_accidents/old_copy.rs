@@ -25,7 +25,7 @@ use crate::takeover::{found, keep, objects, production, shop};
 
 const DAY_S: u64 = 86_400;
 /// The number of the directory with the backup.
-const COPY: u64 = 9;
+pub(crate) const COPY: u64 = 9;
 
 fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
@@ -39,7 +39,7 @@ fn copy_directory(from: &Path, to: &Path) {
 }
 
 /// Stops the first node, copies its directory, and starts it again.
-async fn back_up(cluster: &Cluster, node: TestNode) -> TestNode {
+pub(crate) async fn back_up(cluster: &Cluster, node: TestNode) -> TestNode {
     node.node.stop().await;
     copy_directory(&cluster.data_dir(1), &cluster.data_dir(COPY));
     cluster.test_node(cluster.restart(1).await)
@@ -52,7 +52,7 @@ async fn set_retention(node: &TestNode, days: u64) {
     pass(6).await;
 }
 
-async fn adopt(node: &TestNode, request: AdoptRequest) -> Result<(), String> {
+pub(crate) async fn adopt(node: &TestNode, request: AdoptRequest) -> Result<(), String> {
     let started = node
         .node
         .cold()

@@ -5,8 +5,9 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Client, ClientError};
 use crate::dto::{
-    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DeletionResponse, LimitsResponse,
-    SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantKeysResponse, TenantResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DeletionResponse, EraseRequest,
+    ErasureResponse, LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest,
+    TenantKeysResponse, TenantResponse,
 };
 
 fn path(tenant: &str) -> String {
@@ -97,6 +98,27 @@ impl Client {
     /// [`ClientError::Refused`] for a tenant that was never deleted, and as every call.
     pub async fn tenant_deletion(&self, tenant: &str) -> Result<DeletionResponse, ClientError> {
         self.get(&format!("{}/deletion", path(tenant))).await
+    }
+
+    /// Hides traces of a tenant, and has them removed from all nodes and the store: see [`Self::erasure`].
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for an unknown tenant, unless the loss is accepted, while a node is older, and as every call.
+    pub async fn erase(
+        &self,
+        tenant: &str,
+        request: &EraseRequest,
+    ) -> Result<ErasureResponse, ClientError> {
+        self.post(&format!("{}/erasure", path(tenant)), request)
+            .await
+    }
+
+    /// The progress of the last erasure.
+    ///
+    /// # Errors
+    /// As every call.
+    pub async fn erasure(&self) -> Result<ErasureResponse, ClientError> {
+        self.get("/v1/admin/erasure").await
     }
 
     /// The limits of all tiers and tenants, as a file for [`Self::apply_limits`].

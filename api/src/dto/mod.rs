@@ -8,6 +8,7 @@ mod compare;
 mod cost;
 mod doctor;
 mod dry_run;
+mod erasure;
 mod explain;
 mod flow;
 mod index;
@@ -45,6 +46,7 @@ pub use self::dry_run::{
     ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,
     KeptVolume, LostOperation, TriedPolicy,
 };
+pub use self::erasure::{EraseRequest, ErasurePlace, ErasureResponse};
 pub use self::explain::{
     CallFigures, CallGroup, CallRow, CallTotals, Carrier, Cause, ExplainedOperation,
     ExplainedPeriod, Explanation, RequestFigures,
@@ -119,7 +121,7 @@ pub struct ErrorDetail {
     pub tenant: Option<String>,
     /// When to try again, in milliseconds.
     pub retry_after_ms: Option<u64>,
-    /// Why there is no such trace: `dropped` or `unknown`.
+    /// Why there is no such trace: `dropped`, `erased` or `unknown`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The node knows every trace that it acknowledged after this instant.

@@ -4,6 +4,7 @@ mod access;
 mod admin;
 mod cluster;
 mod cold;
+mod erasure;
 mod login;
 mod pages;
 mod queries;
@@ -118,6 +119,12 @@ fn administration() -> Routes<Native> {
             "/v1/admin/tenants/{tenant}/deletion",
             get(tenants::deletion),
         )
+        .add(
+            ADMIN,
+            "/v1/admin/tenants/{tenant}/erasure",
+            post(erasure::erase),
+        )
+        .add(ADMIN, "/v1/admin/erasure", get(erasure::progress))
         .add(
             ADMIN,
             "/v1/admin/limits",

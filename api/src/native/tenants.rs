@@ -23,7 +23,7 @@ use crate::dto::{
 use crate::input::parameters::Parameters;
 use crate::server::error::ApiError;
 
-fn parse(tenant: &str) -> Result<TenantId, ApiError> {
+pub(super) fn parse(tenant: &str) -> Result<TenantId, ApiError> {
     let wrong =
         |error: spandrel_model::ids::InvalidTenant| ApiError::invalid("tenant", error.to_string());
     tenant.parse().map_err(wrong)

@@ -122,6 +122,11 @@ impl ApiError {
                 error.detail.decision = Some(decision.into());
                 error
             }
+            TraceAbsence::Erased => {
+                let mut error = not_found("an administrator has erased the trace");
+                error.detail.reason = Some("erased".to_owned());
+                error
+            }
             TraceAbsence::Unknown {
                 retained_since,
                 store_unchecked,

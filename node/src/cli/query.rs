@@ -97,7 +97,7 @@ pub enum QueryCommand {
 }
 
 /// Conditions on traces.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct ConditionArgs {
     /// TraceQL, such as '{ status = error }'; the other conditions join it by "and"
     #[arg(short, long, value_name = "TRACEQL")]

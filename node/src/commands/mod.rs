@@ -63,6 +63,8 @@ pub enum Command {
     Export(transfer::export::ExportArgs),
     /// Send the traces in files of OTLP, Tempo, Grafana or Jaeger, and keep them
     Import(transfer::import::ImportArgs),
+    /// Remove traces from all nodes and from the cold store, for good
+    Erase(transfer::erase::EraseArgs),
     /// Show, check and change what is kept
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
@@ -128,6 +130,7 @@ impl Command {
             | Self::Doctor(_)
             | Self::Export(_)
             | Self::Import(_)
+            | Self::Erase(_)
             | Self::Demo(_)
             | Self::Cluster(_)
             | Self::Config(_)
@@ -165,6 +168,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         Command::Query(command) => query::run(command).await,
         Command::Export(args) => transfer::export::run(args).await,
         Command::Import(args) => transfer::import::run(args).await,
+        Command::Erase(args) => transfer::erase::run(args).await,
         Command::Tenant(command) => tenant::run(command).await,
         Command::Token(command) => token::run(command).await,
         Command::Sampling(command) => sampling::run(command).await,

@@ -62,6 +62,11 @@ pub fn commit_pages(
     // sequence numbers.
     let _writer = shared.storage.lock_blocks();
     let (blocks, bucket) = (&shared.storage.blocks, write.bucket);
+    let erased = shared.storage.journal.erased();
+    let erased = erased.of_tenant(&write.tenant);
+    if !erased.is_empty() && write.erase(erased)? && write.pages.is_empty() {
+        return Ok(());
+    }
     if let SpansFrom::Node { unreadable } = from {
         blocks.resolve_ids(&mut write, unreadable)?;
     }

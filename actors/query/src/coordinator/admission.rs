@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::otlp::Filters;
 use spandrel_model::query::Spansets;
@@ -124,6 +124,11 @@ impl Coordinator {
         }
         let message = format!("tenant `{tenant}` was deleted");
         Err(PortError::new(ErrorClass::Forbidden, "unknown_tenant", message).with_tenant(tenant))
+    }
+
+    pub(crate) fn is_erased(&self, tenant: &TenantId, trace_id: TraceId) -> bool {
+        let erased = self.local().shared.erased(&self.state());
+        erased.of_tenant(tenant).contains(&trace_id)
     }
 
     /// The missing part for a node without contact to a majority: its list of holders may be outdated. This comes before the

@@ -28,6 +28,7 @@ mod split;
 mod task;
 mod traces;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -37,6 +38,7 @@ use parking_lot::Mutex;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::ColdReads;
+use spandrel_model::tenancy::Erasure;
 use spandrel_runtime::{RemovalMark, ScanPermit, Shared};
 use tokio::time::Instant;
 
@@ -225,6 +227,15 @@ impl Store {
 
     pub(crate) fn shard(&self, trace_id: TraceId) -> ShardId {
         self.port.shard(&self.tenant, trace_id)
+    }
+
+    /// The traces that sums leave out: those that the coordinator has judged, and the erased ones while files may have them.
+    pub(crate) fn left_out(&self, judged: &BTreeSet<TraceId>) -> BTreeSet<TraceId> {
+        let state = Arc::clone(&self.port.cluster.borrow());
+        if !Erasure::is_under_way(&*state) {
+            return judged.clone();
+        }
+        judged | self.shared.erased(&state).of_tenant(&self.tenant)
     }
 
     /// The first bucket that the tenant keeps and that may have spans which start at this time or later.

@@ -74,7 +74,8 @@ impl StoredBytes {
         let current = Bucket::containing(now, storage.bucket_nanos);
         let keys = storage.values.keys(current).unwrap_or_default();
         let current = blocks.iter().find(|block| block.bucket == current);
-        let indexed = current.and_then(|block| storage.indexed_values(block).ok());
+        let indexed = current
+            .and_then(|block| crate::indexed_values(&storage.blocks, &storage.values, block).ok());
         let mut table = self.0.lock();
         table.indexed = indexed.unwrap_or_default();
         table.keys = keys;

@@ -21,7 +21,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::Verdict;
-use spandrel_storage::block::{BlockError, BlockInfo, BlockStore, BlockVersion};
+use spandrel_storage::block::{BlockError, BlockInfo, BlockRewrite, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::{Journal, VerdictReader};
 use spandrel_storage::values::ValueIndex;
@@ -53,6 +53,17 @@ pub fn ignore_damage<T: Default>(
         }
         read => read,
     }
+}
+
+/// The entries of each tenant in the value index of a block.
+pub fn indexed_values(
+    blocks: &BlockStore,
+    values: &ValueIndex,
+    block: &BlockInfo,
+) -> Result<BTreeMap<TenantId, u64>, BlockError> {
+    let entries = values.entries(block.bucket, block.block_id);
+    let of_page = |page, _| entries.get(&page).copied().unwrap_or(0);
+    blocks.sum_by_tenant(block.bucket, &of_page)
 }
 
 /// The time since which a replica knows all verdicts.
@@ -156,13 +167,6 @@ impl Storage {
         }
     }
 
-    /// The entries of each tenant in the value index of a block.
-    pub fn indexed_values(&self, block: &BlockInfo) -> Result<BTreeMap<TenantId, u64>, BlockError> {
-        let entries = self.values.entries(block.bucket, block.block_id);
-        let of_page = |page, _| entries.get(&page).copied().unwrap_or(0);
-        self.blocks.sum_by_tenant(block.bucket, &of_page)
-    }
-
     /// The buckets before this one have expired by `at`.
     pub fn expired_before(&self, at: UnixNanos, retention_seconds: u64) -> Bucket {
         let retention = retention_seconds.saturating_mul(UnixNanos::PER_SECOND);
@@ -209,6 +213,18 @@ impl Storage {
             tracing::error!(%error, "the index of a removed block was not removed");
         }
         removed
+    }
+
+    /// Puts a block that was written again in the place of the old one. To queries it is the removal of that.
+    pub fn replace_block(&self, bucket: Bucket, new: BlockRewrite) -> Result<(), BlockError> {
+        let _writer = self.lock_blocks();
+        new.finish(&self.blocks, &|| {
+            self.removals.note(bucket);
+            self.recent.remove(&|other| other == bucket);
+        })?;
+        // A query that has begun during the swap may have seen both blocks.
+        self.removals.note(bucket);
+        Ok(())
     }
 
     /// Takes the right to write to blocks, and first looks for files that somebody has deleted: an open file would

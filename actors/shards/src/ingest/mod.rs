@@ -15,7 +15,7 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{ChangedSpans, RejectedSpans, Scanned, scan_request};
+use spandrel_model::otlp::{ChangedSpans, RejectReason, RejectedSpans, Scanned, scan_request};
 use spandrel_model::ports::{ExportOutcome, Ingest, RefusedRequest};
 use spandrel_model::tenancy::EffectiveLimits;
 use spandrel_raft::ClusterState;
@@ -201,6 +201,14 @@ impl IngestPort {
             PortError::invalid("request", format!("{error}")).with_tenant(tenant)
         })?;
         scanned.changed.merge(&edits);
+        let erased = self.shared.erased(&self.cluster.borrow().clone());
+        let (erased, spans) = (erased.of_tenant(tenant), &mut scanned.batch.spans);
+        if !erased.is_empty() {
+            let rejected = spans.extract_if(.., |span| erased.contains(&span.trace_id));
+            scanned
+                .rejected
+                .add(RejectReason::Erased, rejected.count() as u64);
+        }
         Ok(scanned)
     }
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::settings::{
-    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdTier, StoredSettings, Update,
+    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdSweeps, ColdTier, StoredSettings, Update,
 };
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, Erasure};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Store;
 use spandrel_storage::archive::{ArchiveError, Manifest, names};
@@ -95,7 +95,12 @@ impl ColdNode {
             return Ok(());
         }
         let store = self.shared.cold.store(tier.url.as_deref())?;
-        let own = OwnStore { store, tier };
+        let sweeps = ColdSweeps::of(&*state);
+        let own = OwnStore {
+            store,
+            tier,
+            sweeps,
+        };
         if !settings.is_read_only {
             self.take_store(&own, &state).await?;
         }
@@ -126,7 +131,7 @@ impl ColdNode {
         self.write_revision(&own).await
     }
 
-    /// Stops the previous writer of the store, and then takes its retentions.
+    /// Stops the previous writer of the store, and then takes its retentions and its erased traces.
     async fn take_store(&self, own: &OwnStore, state: &ClusterState) -> Result<(), ColdError> {
         if self.owner_of(&own.store).await? == own.tier.owner {
             if let Some(revision) = self.overtaking_revision(&own.store, state).await? {
@@ -136,7 +141,10 @@ impl ColdNode {
         }
         self.write_revision(own).await?;
         match read_settings(&own.store).await? {
-            Some(saved) => self.take_retentions(&saved).await,
+            Some(saved) => {
+                self.take_retentions(&saved).await?;
+                self.take_erasures(&saved).await
+            }
             // The operator has accepted that, unless the directory was unmounted meanwhile.
             None => self.check_store(own.url()).await.map(drop),
         }
@@ -237,6 +245,8 @@ impl ColdNode {
         let is_kept =
             |tenant: &TenantId| bucket >= retentions.first_kept(tenant, now, bucket_nanos);
         let is_wanted = |tenant: &TenantId| !is_read_only || is_kept(tenant);
+        // The archives that this cluster knows may have been replaced by an erasure, and are no loss then.
+        let known = known.filter(|_| Erasure::last(&*self.state()) == Erasure(0));
         let (manifest, faults) = day.survey((bucket, known), &is_wanted).await?;
         for fault in faults {
             if fault.tenant.as_ref().is_none_or(is_kept) {

@@ -166,6 +166,19 @@ impl Tenants for FakeAccess {
         accepts_loss.then_some(()).ok_or(loss)
     }
 
+    async fn erase(
+        &self,
+        _: &Author,
+        _: &TenantId,
+        _: &[spandrel_model::ids::TraceId],
+    ) -> Result<(), PortError> {
+        Ok(())
+    }
+
+    fn erasure(&self) -> spandrel_model::tenancy::ErasureView {
+        spandrel_model::tenancy::ErasureView::default()
+    }
+
     async fn deletion(&self, _: &TenantId) -> Result<DeletionView, PortError> {
         Ok(DeletionView {
             free_at: UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND),

@@ -1,4 +1,4 @@
-//! The limits of export and import, each with its unit and reason.
+//! The limits of export, import and erase, each with its unit and reason.
 
 use std::time::Duration;
 
@@ -29,6 +29,11 @@ pub(super) const UNKNOWN_TRACE_TRIES: u32 = 4;
 pub(super) const SHOWN_WARNINGS: u64 = 20;
 /// Levels of directories in which an import looks for files. An export has two.
 pub(super) const DIRECTORY_LEVELS: usize = 16;
+
+/// Traces that `erase` lists before it has the consent: a screen.
+pub(super) const SHOWN_TRACES: usize = 20;
+/// The pause between two questions for the progress of an erasure.
+pub(super) const ERASURE_POLL: Duration = Duration::from_millis(250);
 
 /// The first pause before a call is repeated. It doubles.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(50);

@@ -1,9 +1,11 @@
-//! `spandrel export` and `spandrel import`: traces to and from files.
+//! The commands for many traces at once: `spandrel export`, `spandrel import` and `spandrel erase`.
 
+pub mod erase;
 pub mod export;
 pub mod import;
 mod limits;
 mod retry;
+mod search;
 
 use serde_json::json;
 use spandrel_model::amount::counted;

@@ -222,9 +222,12 @@ impl Coordinator {
             };
             whole.judge(comparing, &mut replies, &mut details).await;
             replies.extend(fetched);
-            let is_unfinished = progress.add(replies, request.limit, &|id| {
-                local.shard(&request.tenant, id)
-            });
+            let erased = local.shared.erased(&self.state());
+            let is_unfinished = progress.add(
+                (replies, erased.of_tenant(&request.tenant)),
+                request.limit,
+                &|id| local.shard(&request.tenant, id),
+            );
             match () {
                 () if !progress.keep_paid(known, &mut details) => break Some(Gap::Details),
                 () if !is_unfinished => break None,
@@ -293,7 +296,7 @@ impl Progress {
     /// Adds the responses of a round. Returns true if the page is not full and another round may find more.
     fn add(
         &mut self,
-        replies: Vec<Reply<FoundPage>>,
+        (replies, erased): (Vec<Reply<FoundPage>>, &BTreeSet<TraceId>),
         limit: usize,
         shard: &dyn Fn(TraceId) -> ShardId,
     ) -> bool {
@@ -304,7 +307,10 @@ impl Progress {
             // The node has stopped because its time or budget was used up, not because the page was full.
             let is_short = !reply.receipt.is_complete() && traces.len() < limit;
             is_stopped |= is_short && reached != Reached::End;
-            let versions = traces.into_iter().map(|found| Version {
+            let shown = traces
+                .into_iter()
+                .filter(|one| !erased.contains(&one.trace_id));
+            let versions = shown.map(|found| Version {
                 is_live: reply
                     .part
                     .as_ref()

@@ -24,7 +24,7 @@ impl Summing<'_> {
     pub(super) async fn count_in(&self, store: &Arc<Store>) -> Result<Sums, PortError> {
         let (request, mut sums) = (self.request, Sums::new(&store.shared, self.request)?);
         let (mut selection, aggregations) = selections(request);
-        selection.left_out.clone_from(self.judged);
+        selection.left_out = store.left_out(self.judged);
         // With whole traces, a span of any time can change a step. A single step is another one at each refresh.
         let is_cached = request.options.uses_cache
             && selection.of_traces.is_empty()

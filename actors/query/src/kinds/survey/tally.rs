@@ -35,6 +35,7 @@ pub(crate) async fn count_in(
     judged: &BTreeSet<TraceId>,
 ) -> Result<Survey, PortError> {
     let request = Arc::new(PlannedSearch::for_survey(asked));
+    let judged = &store.left_out(judged);
     store.await_lists().await;
     let memory = Paid::for_scan(&store.shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?;
     let tally = Tally {

@@ -37,6 +37,8 @@ pub(crate) fn encode_trace(trace: OpenedTrace) -> wire::TraceAnswer {
         OpenedTrace::Absent(TraceAbsence::Unknown { retained_since, .. }) => {
             Outcome::UnknownSince(retained_since.0)
         }
+        // Holders do not look at the erased traces; coordinators do.
+        OpenedTrace::Absent(TraceAbsence::Erased) => Outcome::UnknownSince(0),
         OpenedTrace::Found(part) => Outcome::Found(wire::FoundPart {
             state: encode_state(part.head.state),
             missing: encode_missing(&part.missing),

@@ -15,7 +15,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::otlp::{RawSpan, visit_spans};
-use spandrel_model::ports::{TraceAnswer, TraceLookup};
+use spandrel_model::ports::{TraceAbsence, TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
@@ -163,6 +163,14 @@ impl Coordinator {
 
     /// The same with fewer questions: it also names unread journals whose drops other nodes have.
     async fn gather_parts(&self, fetch: Fetch, marks: Marks) -> Result<Gathered, PortError> {
+        if self.is_erased(&fetch.tenant, fetch.trace_id) {
+            return Ok(Gathered {
+                lookup: TraceLookup::Absent(TraceAbsence::Erased),
+                unread: Vec::new(),
+                has_unknown_drop: false,
+                reads: ColdReads::default(),
+            });
+        }
         let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let (mut holders, mut answers) = (

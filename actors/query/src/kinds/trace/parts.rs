@@ -213,6 +213,7 @@ pub(crate) fn merge_absences(absences: Vec<TraceAbsence>, store_unchecked: bool)
     for absence in absences {
         match absence {
             TraceAbsence::Unknown { retained_since, .. } => since = since.max(retained_since),
+            TraceAbsence::Erased => return TraceAbsence::Erased,
             TraceAbsence::Dropped(decision) => {
                 let is_newer = dropped
                     .as_ref()

@@ -8,7 +8,7 @@ mod search;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use spandrel_actors::archive_scan::ArchiveScan;
@@ -92,11 +92,7 @@ async fn through_node(
     range: Range<UnixNanos>,
 ) -> anyhow::Result<(TenantId, Totals)> {
     let client = connect(&args.client).await?;
-    let tenant = match &args.client.tenant {
-        Some(named) => Some(named.clone()),
-        None => client.session().await?.tenant,
-    };
-    let tenant: TenantId = tenant.context("name the tenant with --tenant")?.parse()?;
+    let tenant = super::search::tenant_of(&client, &args.client).await?;
     let read = async |output: &mut Output| search::export(&client, args, range, output).await;
     let totals = write(args, &tenant, read).await?;
     Ok((tenant, totals))

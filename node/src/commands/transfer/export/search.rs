@@ -5,27 +5,17 @@ use std::ops::Range;
 
 use anyhow::{Context, anyhow, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use spandrel_api::client::{
-    Client, SearchOptions, SearchParameters, TraceReply, is_complete_up_to_cursor,
-};
-use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS, MissingPart, SearchResponse};
+use spandrel_api::client::{Client, TraceReply};
+use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
 
 use super::{ExportArgs, Output};
-use crate::commands::query::{condition_options, condition_parameters, with_place};
-use crate::commands::transfer::limits::{FETCHES_AT_ONCE, FIRST_PAUSE, LEAST_TRIES, PAGE_TRACES};
-use crate::commands::transfer::retry::Retries;
+use crate::commands::transfer::limits::{FETCHES_AT_ONCE, FIRST_PAUSE, LEAST_TRIES};
+use crate::commands::transfer::search::{Search, reasons};
 use crate::output::remark;
 use crate::waterfall::escape;
-
-struct Source<'a> {
-    client: &'a Client,
-    retries: Retries,
-    search: SearchParameters,
-    options: SearchOptions,
-}
 
 pub(super) async fn export(
     client: &Client,
@@ -33,7 +23,8 @@ pub(super) async fn export(
     range: Range<UnixNanos>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let mut source = Source::new(client, args, range);
+    let mut source = Search::new((client, &args.client), &args.conditions, range);
+    source.parameters.include_dropped = args.include_dropped;
     // A trace that gains an earlier span moves to a later page.
     let (mut seen, mut open, mut may_lack_drops) = (BTreeSet::new(), 0_u64, false);
     loop {
@@ -65,7 +56,7 @@ pub(super) async fn export(
             }
             break;
         }
-        source.search.cursor = page.next_cursor;
+        source.parameters.cursor = page.next_cursor;
     }
     if may_lack_drops {
         output.line.clear();
@@ -81,41 +72,7 @@ pub(super) async fn export(
     Ok(())
 }
 
-impl<'a> Source<'a> {
-    fn new(client: &'a Client, args: &ExportArgs, range: Range<UnixNanos>) -> Self {
-        let mut options = condition_options(&args.conditions);
-        (options.spans_per_set, options.without_hints) = (Some(0), true);
-        Self {
-            client,
-            retries: Retries::new(args.client.timeout),
-            search: SearchParameters {
-                from: Some(range.start),
-                to: Some(range.end),
-                limit: Some(PAGE_TRACES),
-                include_dropped: args.include_dropped,
-                ..condition_parameters(&args.conditions)
-            },
-            options,
-        }
-    }
-
-    /// The page at the cursor. An incomplete one is asked for again, because a node may have been away for a moment.
-    async fn page(&self) -> anyhow::Result<SearchResponse> {
-        let mut missing = Vec::new();
-        for tried in 0..LEAST_TRIES {
-            tokio::time::sleep(FIRST_PAUSE * tried).await;
-            let search = async || self.client.search_with(&self.search, &self.options).await;
-            let page = self.retries.call(search).await;
-            let page = page.map_err(|error| with_place(error, "", &self.options))?;
-            let advances = page.next_cursor.is_none() || page.next_cursor != self.search.cursor;
-            if advances && is_complete_up_to_cursor(&page) {
-                return Ok(page);
-            }
-            missing = page.receipt.missing;
-        }
-        bail!("the search is incomplete: {}", reasons(&missing))
-    }
-
+impl Search<'_> {
     /// The start of a trace, and all its spans.
     async fn fetch(&self, found: &FoundTrace) -> anyhow::Result<(UnixNanos, TraceReply)> {
         let (id, mut missing) = (&found.trace_id, Vec::new());
@@ -136,18 +93,4 @@ impl<'a> Source<'a> {
         }
         bail!("the trace {id} is incomplete: {}", reasons(&missing))
     }
-}
-
-fn reasons(missing: &[MissingPart]) -> String {
-    if missing.is_empty() {
-        return "the time was over; allow more with --timeout".to_owned();
-    }
-    let reasons = missing.iter().map(|part| {
-        let (from, to) = (format_second(part.from.0), format_second(part.to.0));
-        escape(&format!(
-            "node {}, {from} to {to}: {}",
-            part.node, part.reason
-        ))
-    });
-    reasons.collect::<Vec<_>>().join("; ")
 }

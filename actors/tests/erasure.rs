@@ -1,0 +1,300 @@
+//! Erased traces leave every file and object, nothing brings them back, and all other traces stay.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use spandrel_model::cold::AdoptRequest;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter};
+use spandrel_model::settings::{Restore, VERSION_0_2};
+use spandrel_model::tenancy::Author;
+use spandrel_test_spans::has_secret;
+
+use crate::store_accidents::old_copy::{COPY, adopt, back_up};
+use crate::support::cold::{URL, finished, move_now, turn_on};
+use crate::support::members::{Cluster, address, stop_all};
+use crate::support::{HOUR, Sent, TestNode, pass, span, trace_id};
+use crate::takeover::{found, from_cold, keep, production, shop};
+
+const SECRET: &str = "hush-4471-Qz";
+
+/// A span with the secret in an attribute.
+fn leak(trace: u8, id: u8) -> Sent {
+    Sent {
+        note: SECRET,
+        ..span(trace, id, id - 1)
+    }
+}
+
+async fn erase(node: &TestNode, traces: &[u8]) -> Result<(), PortError> {
+    let ids = Vec::from_iter(traces.iter().copied().map(trace_id));
+    node.node
+        .tenants()
+        .erase(&Author::default(), &shop(), &ids)
+        .await
+}
+
+async fn await_end(node: &TestNode) {
+    for _ in 0..120 {
+        if !node.node.tenants().erasure().is_under_way {
+            return;
+        }
+        pass(1).await;
+    }
+    panic!("{:?}", node.node.tenants().erasure());
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    entries
+        .flat_map(|path| {
+            if path.is_dir() {
+                files(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}
+
+/// The places with the secret: `store`, and the folders of these nodes, such as `1/journal`.
+fn places(cluster: &Cluster, nodes: &[u64]) -> BTreeSet<String> {
+    let mut places = BTreeSet::new();
+    for node in nodes {
+        let dir = cluster.data_dir(*node);
+        let mut files = files(&dir);
+        files.retain(|path| has_secret(&std::fs::read(path).unwrap(), SECRET));
+        let folders = files
+            .iter()
+            .map(|path| path.strip_prefix(&dir).unwrap().iter().next().unwrap());
+        places.extend(folders.map(|folder| format!("{node}/{}", folder.display())));
+    }
+    let store = cluster.stores.at(URL);
+    let has_it = store
+        .objects
+        .lock()
+        .values()
+        .any(|bytes| has_secret(bytes, SECRET));
+    places.extend(has_it.then(|| "store".to_owned()));
+    places
+}
+
+async fn searched(node: &TestNode, tenant: &TenantId) -> BTreeSet<u8> {
+    let found = node.search(tenant, SearchFilter::default()).await;
+    found.iter().map(|one| one.trace_id.0[1]).collect()
+}
+
+async fn three(cluster: &Cluster) -> [TestNode; 3] {
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    nodes[0]
+        .node
+        .admin()
+        .create_tenant(&Author::default(), shop())
+        .await
+        .unwrap();
+    turn_on(&nodes[0].node).await;
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_file_and_no_object_has_the_secret_and_the_other_traces_stay() {
+    let (cluster, other) = (Cluster::new(), TenantId::default());
+    let nodes = three(&cluster).await;
+    let (all, first) = (nodes.each_ref(), &nodes[0]);
+    // Trace 11 is in the store and restored, 12 in the store and in a block, 13 in a block, and 14 is open.
+    first.send(&shop(), &[leak(11, 1), leak(12, 1)]).await;
+    first.send(&other, &[span(11, 1, 0)]).await;
+    keep(&all, &shop(), 1).await;
+    move_now(&first.node).await;
+    let restore = Restore {
+        from: UnixNanos(0),
+        to: UnixNanos(u64::MAX),
+        tenant: None,
+        until: UnixNanos(0),
+    };
+    first
+        .node
+        .cold()
+        .start_restore(&Author::default(), restore, 86_400)
+        .await
+        .unwrap();
+    finished(&first.node).await;
+    cluster.clock.jump(HOUR);
+    first.send(&shop(), &[leak(12, 2), leak(13, 1)]).await;
+    keep(&all, &shop(), 2).await;
+    first.send(&shop(), &[leak(14, 1), span(3, 1, 0)]).await;
+    // An interrupted upload has left an object that nothing names.
+    let store = cluster.stores.at(URL);
+    let objects = store.objects.lock().clone();
+    let (name, bytes) = objects
+        .iter()
+        .find(|(_, bytes)| has_secret(bytes, SECRET))
+        .unwrap();
+    store
+        .objects
+        .lock()
+        .insert(format!("{name}7"), bytes.clone());
+    let before = places(&cluster, &[2]);
+    assert_eq!(
+        Vec::from_iter(&before),
+        ["2/blocks", "2/cold", "2/journal", "store"]
+    );
+
+    erase(first, &[11, 12, 13, 14]).await.unwrap();
+    assert_eq!(found(first, 1..=14).await, [1, 2, 3]);
+    assert_eq!(searched(first, &shop()).await, [1, 2, 3].into());
+    await_end(first).await;
+    assert_eq!(places(&cluster, &[1, 2, 3]), [].into());
+
+    let again = nodes[1]
+        .try_send(&shop(), &[leak(11, 1), span(4, 1, 0)])
+        .await
+        .unwrap();
+    assert!(
+        (again.accepted, again.rejected) == (1, 1) && again.message.contains("erased"),
+        "{again:?}"
+    );
+    first.node.admin().repair().await.unwrap();
+    pass(30).await;
+    move_now(&first.node).await;
+    assert_eq!(places(&cluster, &[1, 2, 3]), [].into());
+    for node in all {
+        assert_eq!(found(node, 1..=14).await, [1, 2, 3, 4]);
+        assert_eq!(searched(node, &other).await, [11].into());
+    }
+    let audit = first.node.access("local").audit(UnixNanos(0)).await;
+    assert!(
+        audit
+            .iter()
+            .any(|one| one.setting == "erasure" && one.after == "4 traces of tenant `shop`")
+    );
+    stop_all(nodes.map(|node| node.node)).await;
+    let new = from_cold(&cluster, 5, false).await;
+    await_end(&new).await;
+    assert_eq!(searched(&new, &shop()).await, [1, 2, 3, 4].into());
+    new.node.stop().await;
+}
+
+/// The terms of the index are compressed, so only the index itself can tell that it has one.
+#[tokio::test(start_paused = true)]
+async fn the_index_forgets_the_names_of_erased_traces() {
+    let (cluster, node, _) = production().await;
+    let named = Sent {
+        service: SECRET,
+        ..span(11, 1, 0)
+    };
+    node.send(&shop(), &[named]).await;
+    keep(&[&node], &shop(), 4).await;
+    let services = async || {
+        let request = NamesRequest {
+            tenant: shop(),
+            kind: NamesKind::Services,
+            from: UnixNanos(0),
+            to: UnixNanos(u64::MAX),
+            limit: 10,
+            prefix: String::new(),
+        };
+        let answer = node.node.query().names(request).await.unwrap();
+        (
+            Vec::from_iter(answer.names.into_iter().map(|one| one.name)),
+            answer.receipt.is_complete(),
+        )
+    };
+    assert_eq!(services().await.0, [SECRET, "shop"]);
+    let mut segments = files(&cluster.data_dir(1).join("index"));
+    segments.retain(|path| path.extension().is_some_and(|ending| ending == "segment"));
+    segments.extend(files(&cluster.data_dir(1).join("values")));
+    assert!(!segments.is_empty());
+
+    erase(&node, &[11]).await.unwrap();
+    assert!(!services().await.1, "the list says that it may be wrong");
+    await_end(&node).await;
+    assert_eq!(services().await, (vec!["shop".to_owned()], true));
+    assert!(segments.iter().all(|path| !path.exists()), "{segments:?}");
+    assert_eq!(searched(&node, &shop()).await, [1, 2, 3, 4].into());
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_node_and_an_absent_store_are_named_and_bring_nothing_back() {
+    let cluster = Cluster::new();
+    let [first, second, third] = three(&cluster).await;
+    first.send(&shop(), &[leak(11, 1)]).await;
+    keep(&[&first, &second, &third], &shop(), 1).await;
+    move_now(&first.node).await;
+    first.send(&shop(), &[leak(12, 1)]).await;
+    keep(&[&first, &second, &third], &shop(), 2).await;
+    third.node.stop().await;
+    let store = cluster.stores.at(URL);
+    store.is_absent.store(true, Ordering::Relaxed);
+
+    erase(&first, &[11, 12]).await.unwrap();
+    pass(15).await;
+    let view = first.node.tenants().erasure();
+    let waiting = view
+        .nodes
+        .iter()
+        .filter(|(_, (report, _))| !report.is_done());
+    assert_eq!(
+        Vec::from_iter(waiting.map(|(node, (_, is_reached))| (*node, *is_reached))),
+        [(NodeId(3), false)]
+    );
+    assert!(
+        view.store
+            .unwrap()
+            .error
+            .unwrap()
+            .contains("cannot be reached")
+    );
+    store.is_absent.store(false, Ordering::Relaxed);
+    pass(40).await;
+    assert!(first.node.tenants().erasure().is_under_way);
+    assert_eq!(places(&cluster, &[1, 2]), [].into());
+
+    let third = cluster.test_node(cluster.restart(3).await);
+    assert!(third.find(&shop(), 12).await.is_none());
+    first.node.admin().repair().await.unwrap();
+    await_end(&first).await;
+    assert_eq!(places(&cluster, &[1, 2, 3]), [].into());
+    assert_eq!(searched(&third, &shop()).await, [1, 2].into());
+    stop_all([first.node, second.node, third.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_adopts_the_store_erases_the_traces_too() {
+    let (cluster, node, _) = production().await;
+    node.send(&shop(), &[leak(11, 1)]).await;
+    keep(&[&node], &shop(), 4).await;
+    move_now(&node.node).await;
+    node.send(&shop(), &[leak(12, 1)]).await;
+    keep(&[&node], &shop(), 5).await;
+    let node = back_up(&cluster, node).await;
+    erase(&node, &[11, 12]).await.unwrap();
+    await_end(&node).await;
+    node.node.stop().await;
+
+    let copy = cluster.test_node(cluster.restart(COPY).await);
+    adopt(&copy, AdoptRequest::default()).await.unwrap();
+    await_end(&copy).await;
+    assert_eq!(places(&cluster, &[COPY]), [].into());
+    assert_eq!(searched(&copy, &shop()).await, [1, 2, 3, 4, 5].into());
+    copy.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_erased_while_a_node_is_older() {
+    let cluster = Cluster::new();
+    cluster.network.set_version(&address(3), VERSION_0_2);
+    let nodes = three(&cluster).await;
+    keep(&[&nodes[0]], &shop(), 1).await;
+    assert_eq!(
+        erase(&nodes[0], &[1]).await.unwrap_err().code,
+        "older_nodes"
+    );
+    assert_eq!(found(&nodes[0], 1..=1).await, [1]);
+    stop_all(nodes.map(|node| node.node)).await;
+}

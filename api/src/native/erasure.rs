@@ -1,0 +1,39 @@
+//! Erases traces.
+
+use axum::Extension;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::TraceId;
+use spandrel_model::tenancy::Permit;
+
+use super::admin::read_json;
+use super::{Native, json_response, tenants};
+use crate::dto::{EraseRequest, ErasureResponse};
+use crate::server::error::ApiError;
+
+pub(super) async fn erase(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    Path(tenant): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (tenant, body): (_, EraseRequest) = (tenants::parse(&tenant)?, read_json(request).await?);
+    let traces = body.trace_ids.iter().map(|id| id.parse::<TraceId>());
+    let traces = traces.collect::<Result<Vec<_>, _>>();
+    let traces = traces.map_err(|error| ApiError::invalid("traceIds", error.to_string()))?;
+    if !body.accept_loss {
+        let message = "nothing brings erased traces back; confirm it with --i-accept-loss";
+        return Err(PortError::new(ErrorClass::Invalid, "loss", message).into());
+    }
+    native
+        .ports
+        .tenants
+        .erase(&permit.author, &tenant, &traces)
+        .await?;
+    Ok(progress(State(native)).await)
+}
+
+pub(super) async fn progress(State(native): State<Native>) -> Response {
+    json_response(&ErasureResponse::from(native.ports.tenants.erasure()))
+}

@@ -1,0 +1,205 @@
+//! `spandrel erase`. A query is run here, so the nodes that erase learn only ids.
+
+mod progress;
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Args};
+use serde_json::json;
+use spandrel_api::client::Client;
+use spandrel_api::dto::{EraseRequest, MAY_LACK_DROPS};
+use spandrel_api::time::{format_second, now};
+use spandrel_model::amount::counted;
+use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_LISTED_TRACES};
+
+use super::limits::SHOWN_TRACES;
+use super::retry::Retries;
+use super::search::{Search, tenant_of};
+use crate::cli::{ClientArgs, ConditionArgs, RangeArgs};
+use crate::commands::{answer, connect, query};
+use crate::output::table;
+use crate::progress::ProgressLine;
+
+/// `spandrel erase`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("what").required(true).args(["trace_ids", "query", "wait"])))]
+pub struct EraseArgs {
+    /// The traces
+    #[arg(value_name = "TRACE_ID", conflicts_with = "RangeArgs")]
+    pub trace_ids: Vec<TraceId>,
+    /// TraceQL that finds them, dropped ones too; needs --from or --since
+    #[arg(short, long, value_name = "TRACEQL")]
+    pub query: Option<String>,
+    /// When the traces started.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Erase them; without it the command shows what would go
+    #[arg(long)]
+    pub i_accept_loss: bool,
+    /// Erase nothing more, and wait for the last erasure
+    #[arg(long, conflicts_with = "RangeArgs")]
+    pub wait: bool,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Traces by their ids, each with its start, its state and the number of its spans.
+type Traces = BTreeMap<TraceId, [String; 3]>;
+
+/// Erases traces, and waits until they are gone.
+///
+/// # Errors
+/// The loss is not accepted, the search is incomplete, or a node or the store does not finish.
+pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
+    let client = connect(&args.client).await?;
+    if args.wait {
+        return progress::wait(&client, &args.client, None).await;
+    }
+    let tenant = tenant_of(&client, &args.client).await?;
+    let traces = match &args.query {
+        Some(query) => find(&client, &args, query).await?,
+        None if args.i_accept_loss => {
+            Traces::from_iter(args.trace_ids.iter().map(|id| (*id, Default::default())))
+        }
+        None => look_up(&client, &args.trace_ids).await?,
+    };
+    if !args.i_accept_loss {
+        return show(&args.client, &tenant, &traces);
+    }
+    let (ids, retries) = (
+        Vec::from_iter(traces.keys().map(TraceId::to_string)),
+        Retries::new(args.client.timeout),
+    );
+    for (done, ids_of_request) in (0..)
+        .step_by(MAX_LISTED_TRACES)
+        .zip(ids.chunks(MAX_LISTED_TRACES))
+    {
+        let request = EraseRequest {
+            trace_ids: ids_of_request.to_vec(),
+            accept_loss: true,
+        };
+        match retries
+            .call(async || client.erase(tenant.as_str(), &request).await)
+            .await
+        {
+            Ok(_) => {}
+            Err(error) if done == 0 => return Err(error.into()),
+            Err(error) => bail!(
+                "only {done} of {} traces are being erased: {error}",
+                ids.len()
+            ),
+        }
+    }
+    let count = counted(ids.len(), "trace", "traces");
+    if !ids.is_empty() {
+        eprintln!("hid {count} of tenant `{tenant}`; the erasure goes on if you end this command");
+    }
+    progress::wait(&client, &args.client, Some((&tenant, ids.len()))).await
+}
+
+/// All traces that a query finds.
+async fn find(client: &Client, args: &EraseArgs, query: &str) -> anyhow::Result<Traces> {
+    let (Some(from), to) = query::range(&args.range)? else {
+        bail!("--query needs a range: add --since, such as --since 7d, or --from");
+    };
+    let range = from..to.unwrap_or_else(now);
+    ensure!(!range.is_empty(), "--from must be before --to");
+    let conditions = ConditionArgs {
+        query: Some(query.to_owned()),
+        ..ConditionArgs::default()
+    };
+    let mut search = Search::new((client, &args.client), &conditions, range);
+    search.parameters.include_dropped = true;
+    let (mut traces, mut line) = (Traces::new(), ProgressLine::new());
+    loop {
+        let page = search.page().await;
+        let page = page.map_err(|error| error.context("nothing was erased"))?;
+        ensure!(
+            !page.receipt.may_lack_drops,
+            "nothing was erased: the search is incomplete: {MAY_LACK_DROPS}"
+        );
+        for found in page.traces {
+            let row = [
+                format_second(found.start_time.0),
+                found.state,
+                found.span_count.to_string(),
+            ];
+            traces.insert(found.trace_id.parse()?, row);
+        }
+        ensure!(
+            traces.len() <= MAX_ERASED_TRACES,
+            "nothing was erased: the query finds more than {MAX_ERASED_TRACES} traces, which is the most that a cluster erases in a day. Narrow it, or shorten the tenant's retention"
+        );
+        line.show(&format!(
+            "{} found",
+            counted(traces.len(), "trace", "traces")
+        ));
+        if page.next_cursor.is_none() {
+            return Ok(traces);
+        }
+        search.parameters.cursor = page.next_cursor;
+    }
+}
+
+async fn look_up(client: &Client, ids: &[TraceId]) -> anyhow::Result<Traces> {
+    let mut traces = Traces::new();
+    for id in ids {
+        let row = match client.trace(&id.to_string()).await {
+            Ok(trace) => {
+                let start = trace
+                    .head
+                    .extent
+                    .map(|extent| format_second(extent.start.0));
+                [
+                    start.unwrap_or_default(),
+                    trace.head.state,
+                    trace.head.span_count.to_string(),
+                ]
+            }
+            Err(error) => {
+                let absent = error.refusal().filter(|detail| detail.code == "not_found");
+                let Some(absent) = absent else {
+                    return Err(error.into());
+                };
+                [
+                    String::new(),
+                    absent.reason.clone().unwrap_or_default(),
+                    "0".to_owned(),
+                ]
+            }
+        };
+        traces.insert(*id, row);
+    }
+    Ok(traces)
+}
+
+/// Shows what would go. It fails if that is anything, so that no script takes it for an erasure.
+fn show(client: &ClientArgs, tenant: &TenantId, traces: &Traces) -> anyhow::Result<()> {
+    let rows = traces
+        .iter()
+        .map(|(id, row)| [&[id.to_string()], &row[..]].concat());
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_by(|a, b| b.get(1).cmp(&a.get(1)));
+    let ids = Vec::from_iter(rows.iter().filter_map(|row| row.first()));
+    let document = json!({"tenant": tenant.as_str(), "traceIds": ids});
+    if rows.is_empty() {
+        return answer(
+            client,
+            &document,
+            &format!("the query finds no trace of tenant `{tenant}`\n"),
+        );
+    }
+    let more = rows.split_off(rows.len().min(SHOWN_TRACES)).len();
+    let mut text = table(&["TRACE", "START", "STATE", "SPANS"], &rows);
+    if more > 0 {
+        text += &format!("and {more} more, which --json lists\n");
+    }
+    answer(client, &document, &text)?;
+    bail!(
+        "{} of tenant `{tenant}` would be erased from all nodes and the cold store, for good; confirm it with --i-accept-loss",
+        counted(traces.len(), "trace", "traces")
+    )
+}

@@ -1,0 +1,163 @@
+//! Waits for an erasure, and says how far it is.
+
+use anyhow::bail;
+use serde_json::json;
+use spandrel_api::client::Client;
+use spandrel_api::dto::{ErasurePlace, ErasureResponse};
+use spandrel_model::amount::counted;
+use spandrel_model::ids::TenantId;
+use spandrel_model::tenancy::ErasureStep;
+use tokio::time::Instant;
+
+use crate::cli::ClientArgs;
+use crate::commands::answer;
+use crate::commands::transfer::limits::ERASURE_POLL;
+use crate::commands::transfer::retry::Retries;
+use crate::output::warn;
+use crate::waterfall::escape;
+
+const STAYS: &str = "counts of spans stay, and so do earlier backups and exports, and a bucket's old versions of objects";
+
+/// Returns when the erasure has ended. It fails if nothing is at work for the time of `--timeout`.
+pub(super) async fn wait(
+    client: &Client,
+    args: &ClientArgs,
+    erased: Option<(&TenantId, usize)>,
+) -> anyhow::Result<()> {
+    let (retries, mut worked_at, mut shown) =
+        (Retries::new(args.timeout), Instant::now(), String::new());
+    let progress = loop {
+        let progress = retries.call(async || client.erasure().await).await?;
+        if progress.finished {
+            break progress;
+        }
+        let line = describe(&progress);
+        if is_at_work(&progress) {
+            worked_at = Instant::now();
+        } else if worked_at.elapsed() >= args.timeout {
+            bail!(
+                "the traces are hidden, but not gone yet: {line}. The cluster keeps trying; `spandrel erase --wait` waits for it"
+            );
+        }
+        if line != shown {
+            eprintln!("{line}");
+            shown = line;
+        }
+        tokio::time::sleep(ERASURE_POLL).await;
+    };
+    for place in &progress.places {
+        let files = place.unreadable.iter();
+        warn(&Vec::from_iter(files.map(|file| {
+            format!(
+                "{} has the damaged file {file}, which may still have the traces: delete it",
+                name(place)
+            )
+        })));
+    }
+    let places = match progress.places.iter().any(|place| place.node.is_none()) {
+        true => "any node or in the cold store",
+        false => "any node",
+    };
+    let text = match erased {
+        Some((tenant, 0)) => format!(
+            "the query finds no trace of tenant `{tenant}`, and no erased trace is on {places}\n"
+        ),
+        Some((tenant, traces)) => format!(
+            "erased {} of tenant `{tenant}`: no span is left on {places}\n{STAYS}\n",
+            counted(traces, "trace", "traces")
+        ),
+        None => format!("no erased trace is on {places}\n"),
+    };
+    let traces = erased.map_or(0, |(_, traces)| traces);
+    answer(
+        args,
+        &json!({"traces": traces.to_string(), "places": progress.places}),
+        &text,
+    )
+}
+
+/// The store waits for the nodes.
+fn is_at_work(progress: &ErasureResponse) -> bool {
+    let mut left = progress
+        .places
+        .iter()
+        .filter(|place| place.step != ErasureStep::Done);
+    left.any(|place| {
+        !place.unreachable
+            && place.error.is_none()
+            && (place.node.is_some() || place.step != ErasureStep::Waiting)
+    })
+}
+
+fn name(place: &ErasurePlace) -> String {
+    place
+        .node
+        .as_ref()
+        .map_or("the cold store".to_owned(), |node| format!("node {node}"))
+}
+
+/// A line about the places that are not done.
+fn describe(progress: &ErasureResponse) -> String {
+    let left = progress
+        .places
+        .iter()
+        .filter(|place| place.step != ErasureStep::Done);
+    let parts = Vec::from_iter(left.map(|place| {
+        let (name, done, total) = (name(place), place.done, place.total);
+        match (place.step, &place.error) {
+            _ if place.unreachable => format!("waiting for {name}, which does not answer: start it, or remove it and wipe its disk"),
+            (_, Some(error)) => format!("{name} has failed: {error}"),
+            (ErasureStep::Journal, _) => format!("{name} has rewritten {done} of {total} files of its journal"),
+            (ErasureStep::Blocks, _) => format!("{name} has checked {done} of {total} blocks"),
+            (ErasureStep::Archives, _) => format!("{name} is done for {done} of {total} tenants"),
+            (ErasureStep::Waiting | ErasureStep::Done, _) => format!("waiting for {name}"),
+        }
+    }));
+    if parts.is_empty() {
+        return "waiting for the leader of the cluster".to_owned();
+    }
+    escape(&parts.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(node: Option<&str>, step: ErasureStep) -> ErasurePlace {
+        ErasurePlace {
+            node: node.map(str::to_owned),
+            unreachable: false,
+            step,
+            done: 2,
+            total: 5,
+            error: None,
+            unreadable: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn an_absent_node_is_named_once_the_others_are_done() {
+        let absent = ErasurePlace {
+            unreachable: true,
+            ..place(Some("3"), ErasureStep::Waiting)
+        };
+        let mut progress = ErasureResponse {
+            finished: false,
+            places: vec![
+                place(Some("1"), ErasureStep::Blocks),
+                absent,
+                place(None, ErasureStep::Waiting),
+            ],
+        };
+        assert!(is_at_work(&progress));
+        assert!(
+            describe(&progress)
+                .starts_with("node 1 has checked 2 of 5 blocks; waiting for node 3,")
+        );
+        progress.places[0].step = ErasureStep::Done;
+        assert!(!is_at_work(&progress));
+        assert!(describe(&progress).starts_with("waiting for node 3, which does not answer"));
+        progress.places[2].step = ErasureStep::Archives;
+        assert!(is_at_work(&progress));
+    }
+}
