@@ -30,6 +30,7 @@ pub(crate) enum Stream {
     VeryLate = 30,
     DeletedBlocks = 31,
     UnevenDisks = 32,
+    Erasure = 33,
 }
 
 /// The generator of a stream.

@@ -14,6 +14,7 @@ mod outages;
 mod p10_bounds;
 mod p10_counts;
 mod p11_flows;
+mod p12_erased;
 mod p1_durable;
 mod p1_very_late;
 mod p2_one_decision;
@@ -61,6 +62,9 @@ pub(crate) use p7_retention::{
 pub(crate) use p10_counts::{HostedQuery, counts_are_true};
 pub use p11_flows::LinkedKeeps;
 pub(crate) use p11_flows::linked_keeps_follow_seeds;
+pub(crate) use p12_erased::{
+    erase_secret, leak_secret, only_erased_traces_are_gone, places_of_secret,
+};
 pub(crate) use waits::WaitBounds;
 
 /// A promise that was broken.
@@ -153,7 +157,7 @@ pub(crate) async fn observe(
 ) -> Result<Observation, PortError> {
     let mut observation = Observation::nothing(world.now());
     match query.trace(tenant, trace_id).await? {
-        TraceLookup::Absent(TraceAbsence::Unknown { .. }) => {}
+        TraceLookup::Absent(TraceAbsence::Unknown { .. } | TraceAbsence::Erased) => {}
         TraceLookup::Absent(TraceAbsence::Dropped(decision)) => {
             observation.decision = Some(seen(&decision))
         }

@@ -98,7 +98,10 @@ fn span(trace: u8, step: u8, start: UnixNanos) -> Span {
     }
 }
 
-async fn send(client: &Client, spans: impl Iterator<Item = Span>) -> Result<(), Violation> {
+pub(super) async fn send(
+    client: &Client,
+    spans: impl Iterator<Item = Span>,
+) -> Result<(), Violation> {
     let request = unplanned_request(&client.world, spans);
     for _ in 0..MAX_TRIES {
         match client.send(&request).await {
@@ -106,7 +109,10 @@ async fn send(client: &Client, spans: impl Iterator<Item = Span>) -> Result<(), 
             Err(after_ms) => tokio::time::sleep(Duration::from_millis(after_ms)).await,
         }
     }
-    Err(violation("liveness", "very late spans are refused"))
+    Err(violation(
+        "liveness",
+        "spans are refused after the last fault",
+    ))
 }
 
 /// Lets hours pass, and waits until the journal has nothing from before them.

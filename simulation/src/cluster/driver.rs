@@ -454,7 +454,7 @@ impl Driver {
             self.stage(*place, Stage::VeryLate(*place))?;
         }
         if !world.plan.outlives_retention() {
-            return Ok(());
+            return self.erase();
         }
         let retention = |trace: &TraceRecord| world.plan.retention_of(&trace.tenant);
         let mut traces = world.traces().clone();

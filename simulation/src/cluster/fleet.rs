@@ -52,6 +52,12 @@ pub(super) enum Stage {
     Fetching(usize),
     /// The node at this place gets spans of traces that the journals have forgotten.
     VeryLate(usize),
+    /// The node at this place gets traces with a secret.
+    Leaking(usize),
+    /// The node at this place is told to erase them.
+    Erasing(usize),
+    /// The node at this place is checked after their erasure.
+    Erased(usize),
     /// The node at this place is checked for expired traces.
     Expiring(usize),
     /// The clock at this place has leapt. Its node is checked before and after the correction.

@@ -22,8 +22,9 @@ use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
 use crate::check::{
     Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
-    credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, expiry_is_paused,
-    is_pressed, linked_keeps_follow_seeds, nothing_expired_by_the_leap, search_is_exact,
+    credit_is_held_by_entries, credit_within_pool, erase_secret, expired_traces_are_gone,
+    expiry_is_paused, is_pressed, leak_secret, linked_keeps_follow_seeds,
+    nothing_expired_by_the_leap, only_erased_traces_are_gone, search_is_exact,
     series_are_plausible, very_late_spans_are_kept, violation,
 };
 use crate::client::Client;
@@ -160,6 +161,19 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
+                Stage::Leaking(turn) | Stage::Erasing(turn) | Stage::Erased(turn)
+                    if turn == place =>
+                {
+                    let tally = Arc::clone(&fleet.places()[place].now.tally);
+                    let client = Client::of(&fleet.world, &node, tally);
+                    match stage {
+                        Stage::Leaking(_) => leak_secret(client, &node).await?,
+                        Stage::Erasing(_) => erase_secret(&node).await?,
+                        _ => only_erased_traces_are_gone(client, &node).await?,
+                    }
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
                 Stage::Expiring(turn) if turn == place => {
                     fleet.note(place, "is asked for what has expired");
                     await_catalogue(&fleet.world, &query).await;
@@ -184,6 +198,9 @@ async fn serve(
                 | Stage::CountingCopies(_)
                 | Stage::Fetching(_)
                 | Stage::VeryLate(_)
+                | Stage::Leaking(_)
+                | Stage::Erasing(_)
+                | Stage::Erased(_)
                 | Stage::Expiring(_) => {
                     let _ = stages.changed().await;
                 }

@@ -8,6 +8,7 @@ mod compare;
 mod cut;
 mod deleted_blocks;
 mod driver;
+mod erasure;
 mod faults;
 mod fleet;
 mod host;
