@@ -3,11 +3,13 @@ FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends build-essential cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked -p spandrel --bin spandrel
+# jemalloc fixes its page size when it is built, and fails on a kernel with larger pages. Some on arm64 have 64 KiB.
+RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi \
+    && cargo build --release --locked -p spandrel --bin spandrel
 
 FROM debian:bookworm-slim
-# The clients of object stores need them, even for plain HTTP.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+# The clients of object stores need the certificates, even for plain HTTP. The job of the Helm chart needs curl and jq.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl jq && rm -rf /var/lib/apt/lists/*
 RUN groupadd --system --gid 10001 spandrel \
     && useradd --system --uid 10001 --gid 10001 --home-dir /data --shell /usr/sbin/nologin spandrel \
     && install -d -o spandrel -g spandrel -m 0700 /data

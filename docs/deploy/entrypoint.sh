@@ -13,6 +13,7 @@
 # SPANDREL_PEERS       link addresses of all nodes, host:port, separated by blanks; this node's own may be among them
 # SPANDREL_PEERS_HTTP  their HTTP addresses, http://host:port: where it is asked whether a peer runs
 # SPANDREL_ORDINAL     this node's ordinal; default: what follows the last `-` of the host name
+# SPANDREL_TAKE_OVER_STORE  a cold store from which a cluster is founded, by `--from-cold URL --take-over`
 # SPANDREL_DATA_DIR    as the program reads it; every other SPANDREL_* setting and all arguments go to the program
 # SPANDREL_BINARY      the program, `spandrel`
 set -eu
@@ -65,13 +66,19 @@ may_found() {
     [ "${SPANDREL_FOUND:-false}" = true ] && [ "$ordinal" = 0 ]
 }
 
+# Only the founder gets the flags of the store: the program refuses them on the directory of a node that has joined.
+found_cluster() {
+    [ -z "${SPANDREL_TAKE_OVER_STORE:-}" ] || set -- --from-cold "$SPANDREL_TAKE_OVER_STORE" --take-over "$@"
+    exec "$binary" node start "$@"
+}
+
 if [ -z "$peers" ] && [ -z "$peers_http" ] && may_found; then
     say "$data is empty and no peer is named: found a cluster"
-    exec "$binary" node start "$@"
+    found_cluster "$@"
 fi
 
 if [ -z "$peers" ] || [ -z "$peers_http" ]; then
-    say "$data is empty: SPANDREL_PEERS and SPANDREL_PEERS_HTTP must name the nodes"
+    say "$data is empty: SPANDREL_PEERS and SPANDREL_PEERS_HTTP must name the nodes, or for a single node set SPANDREL_FOUND=true and SPANDREL_ORDINAL=0"
     exit 1
 fi
 
@@ -110,7 +117,7 @@ if [ "${SPANDREL_FOUND:-false}" = if-all-empty ]; then
             member) join "$@" ;;
             empty)
                 say "$data is empty, and so are all peers: found a cluster"
-                exec "$binary" node start "$@"
+                found_cluster "$@"
                 ;;
             "$told") ;;
             *) say "$data is empty: waiting until a peer serves, or all are empty; $found" ;;
@@ -124,7 +131,7 @@ waits=false
 until a_peer_runs; do
     if may_found; then
         say "$data is empty and no peer runs: found a cluster"
-        exec "$binary" node start "$@"
+        found_cluster "$@"
     fi
     if [ "$waits" = false ]; then
         say "$data is empty and no peer runs: waiting for one (ordinal 0 founds, with SPANDREL_FOUND=true)"

@@ -14,10 +14,27 @@ replicas: 3
 # With true a new pod only sleeps, so that `spandrel node recover` can use its volume.
 maintenance: false
 
+# Who replaces the pods after an upgrade or a rollback has changed them.
+#   job         The hook NAME-rollout, which never stops a pod while another is away. Its Role lets it list the pods of
+#               the namespace and stop those of this release, and it must reach the API server.
+#   manual      Nobody: you delete each pod yourself. Helm's --no-hooks does the same for one command.
+#   kubernetes  The rolling update of the StatefulSet, which needs neither hooks nor a Role. Depending on the version of
+#               Kubernetes, it stops a pod while another is away, or waits until you delete a broken one.
+# The default is job. With an image.tag of 0.2 it is kubernetes, because those images lack the job's curl and jq.
+rollout: ""
+
+# With true each node takes its zone from the label topology.kubernetes.io/zone of its pod, which Kubernetes copies from
+# the machine since 1.35. Without the label a node has no zone. The scheduler prefers to spread the pods over the zones,
+# unless you give topologySpreadConstraints.
+zones: false
+
 # These values are read only when a cluster is founded.
 founding:
   # Pod 0 founds a cluster if the volumes of all pods are empty. With false it never does.
   enabled: true
+  # With true it founds the cluster from the settings and archives in cold.url, as `--from-cold URL --take-over` does.
+  # The store's old cluster archives nothing afterwards. Replication and shards then come from the store.
+  fromCold: false
   replication: 3
   shards: 64
   # Which requests need a token: always, remote or open.
@@ -86,13 +103,18 @@ networkPolicy:
     - namespaceSelector: {matchLabels: {spandrel-client: "true"}}
 
 serviceAccount:
-  # For a workload identity that may use the cold store.
+  # For a workload identity that may use the cold store. With azure.workload.identity/client-id the pods also get the
+  # label that Azure asks for; put AZURE_STORAGE_ACCOUNT_NAME into extraEnv.
   annotations: {}
 
 resources:
   requests: {cpu: "2", memory: 2Gi}
   # The node takes half of it; the rest is page cache.
   limits: {memory: 2Gi}
+
+# The resources of the container `settings` and of the job. By default they request 10m and 32Mi, and have the limits
+# 500m and 128Mi.
+helperResources: {}
 
 # Whether each pod needs a machine of its own (required), prefers one (preferred), or does not mind (none).
 antiAffinity: required

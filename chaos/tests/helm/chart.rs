@@ -8,23 +8,29 @@ use serde_json::Value;
 
 pub(super) const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy");
 
+/// Finds a program. Its absence is a failure where everything must be tested, and is told to the developer elsewhere.
+pub(super) fn find(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut on_path = std::env::split_paths(&path).map(|directory| directory.join(name));
+    let variable = name.to_uppercase();
+    let named = std::env::var_os(&variable).map(PathBuf::from);
+    let found = named.or_else(|| on_path.find(|program| program.is_file()));
+    if found.is_none() {
+        let message = format!(
+            "a test of the chart is skipped:\n  {name} is missing: install it, and put it on the PATH or name it by {variable}\n"
+        );
+        assert!(std::env::var_os("CI").is_none(), "{message}");
+        // Unlike `eprintln!`, this is shown for a test that passes.
+        let _ = std::io::stderr().write_all(message.as_bytes());
+    }
+    found
+}
+
 pub(super) struct Helm(PathBuf);
 
 impl Helm {
-    /// Finds the program. Its absence is a failure where everything must be tested, and is told to the developer
-    /// elsewhere.
     pub(super) fn find() -> Option<Self> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let mut on_path = std::env::split_paths(&path).map(|directory| directory.join("helm"));
-        let named = std::env::var_os("HELM").map(PathBuf::from);
-        let found = named.or_else(|| on_path.find(|program| program.is_file()));
-        if found.is_none() {
-            let message = "a test of the chart is skipped:\n  helm is missing: install it, and put it on the PATH or name it by HELM\n";
-            assert!(std::env::var_os("CI").is_none(), "{message}");
-            // Unlike `eprintln!`, this is shown for a test that passes.
-            let _ = std::io::stderr().write_all(message.as_bytes());
-        }
-        found.map(Self)
+        find("helm").map(Self)
     }
 
     /// The output of a command with these values, or its complaint.

@@ -2,6 +2,7 @@
 
 mod chart;
 mod pods;
+mod rollout;
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -97,6 +98,36 @@ fn misspelt_values_are_refused() {
     }
 }
 
+#[test]
+fn values_reach_the_pods() {
+    let Some(helm) = Helm::find() else { return };
+    let objects = helm.render(&json!({
+        "enabled": true,
+        "image": {"tag": 1_234_567},
+        "zones": true,
+        "serviceAccount": {"annotations": {"azure.workload.identity/client-id": "1"}},
+    }));
+    let (set, pod) = (objects.spec("StatefulSet"), objects.pod());
+    let (node, settings) = (&pod["containers"][0], &pod["containers"][1]);
+    assert_eq!(node["image"], "spandrel:1234567");
+    let labels = &set["template"]["metadata"]["labels"];
+    assert_eq!(labels["azure.workload.identity/use"], "true");
+    let mut variables = items(&node["env"]).iter();
+    let zone = variables.find(|one| one["name"] == "SPANDREL_ZONE");
+    let key = text(&pod["topologySpreadConstraints"][0]["topologyKey"]);
+    let source = &zone.unwrap()["valueFrom"]["fieldRef"]["fieldPath"];
+    assert_eq!(*source, format!("metadata.labels['{key}']"));
+    // A quota on the limits refuses a pod if one of its containers has none.
+    assert!(settings["resources"]["limits"]["cpu"].is_string());
+    let claim = &set["volumeClaimTemplates"][0];
+    assert_eq!(claim["apiVersion"], "v1");
+    assert_eq!(claim["kind"], "PersistentVolumeClaim");
+
+    let without_store = json!({"founding": {"fromCold": true}});
+    let refused = helm.run(&["template", "traces"], &without_store);
+    assert!(refused.unwrap_err().contains("needs the store in cold.url"));
+}
+
 /// Real nodes catch up too fast to be seen, so a script prints the status in their place.
 #[test]
 fn the_startup_probe_waits_for_a_node_that_catches_up() {
@@ -158,7 +189,7 @@ async fn pods_found_one_cluster_come_back_and_grow() {
     ] {
         pods.until_printed(1, line, wanted).await;
     }
-    send_a_trace(&pods).await;
+    send_a_trace(&pods, 1).await;
 
     // After all were gone.
     pods.kill_all();
@@ -181,6 +212,46 @@ async fn pods_found_one_cluster_come_back_and_grow() {
     pods.until_printed(3, "spandrel retention show", "9d").await;
 
     after_pod_0_has_lost_its_volume(&mut pods, &cluster).await;
+}
+
+#[tokio::test]
+async fn pods_found_a_cluster_from_its_store() {
+    let Some(helm) = Helm::find() else { return };
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let mut values = json!({
+        "replicas": 1,
+        "founding": {"shards": 4},
+        "node": {"diskReserve": "0B"},
+        "cold": {"url": url},
+        "settings": {"policy": "policies: [{name: all, type: always_sample}]"},
+    });
+    let mut old = Pods::new(helm.render(&values), 1);
+    old.start(0);
+    old.until_printed(0, "spandrel policy show", "always_sample")
+        .await;
+    send_a_trace(&old, 0).await;
+    let fetch = format!("spandrel query trace {TRACE} --json");
+    let has_moved = async || {
+        old.exec(0, "spandrel cold move --now");
+        let trace = serde_json::from_str::<Value>(&old.exec(0, &fetch).unwrap_or_default());
+        trace.is_ok_and(|trace| trace["cold"] == true)
+    };
+    old.until("the trace has moved", has_moved).await;
+    drop(old);
+
+    values["replicas"] = json!(2);
+    values["founding"] = json!({"fromCold": true});
+    let mut pods = Pods::new(helm.render(&values), 2);
+    // The value may stay: the program would refuse the flags of the store when the second pod restarts.
+    for _start in 0..2 {
+        (0..2).for_each(|pod| pods.start(pod));
+        for pod in 0..2 {
+            pods.until_ready(pod).await;
+            pods.until_printed(pod, &fetch, "first span").await;
+        }
+        pods.kill_all();
+    }
 }
 
 /// Starts three pods, and returns the words of `node status` that name their cluster.
@@ -236,17 +307,17 @@ async fn all_serve(pods: &Pods, count: usize, cluster: &str) {
     pods.until("the cluster is whole", is_whole).await;
 }
 
-async fn send_a_trace(pods: &Pods) {
+async fn send_a_trace(pods: &Pods, pod: usize) {
     let span = json!({
         "traceId": TRACE, "spanId": "00f067aa0ba902b7", "name": "first span",
         "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000001000000000",
     });
     let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
     std::fs::write(
-        pods.volume(1, "data").join("trace.json"),
+        pods.volume(pod, "data").join("trace.json"),
         request.to_string(),
     )
     .unwrap();
-    pods.until_printed(1, "spandrel import /data/trace.json", "")
+    pods.until_printed(pod, "spandrel import /data/trace.json", "")
         .await;
 }

@@ -25,9 +25,45 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- .Values.monitoring.tokenSecretName | default (printf "%s-metrics" (include "spandrel.name" .)) -}}
 {{- end -}}
 
-{{/* The fields that both containers of a pod share. */}}
+{{/* A tag of digits is a number, which Helm would print as 1.234567e+06. */}}
+{{- define "spandrel.tag" -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{- ternary $tag (int64 $tag) (kindIs "string" $tag) -}}
+{{- end -}}
+
+{{/* `--reuse-values` leaves out the defaults of values that are newer than the release, so the templates have them. */}}
+{{- define "spandrel.rollout" -}}
+{{- .Values.rollout | default (ternary "kubernetes" "job" (hasPrefix "0.2." (include "spandrel.tag" .))) -}}
+{{- end -}}
+
+{{- define "spandrel.helperResources" -}}
+{{- $small := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "cpu" "500m" "memory" "128Mi") -}}
+{{- .Values.helperResources | default $small | toJson -}}
+{{- end -}}
+
+{{/* The fields that the pods of the nodes and of the job share. */}}
+{{- define "spandrel.pod" -}}
+# Process 1 ignores SIGTERM unless it has a handler, and neither a script nor a node that waits to start has one.
+shareProcessNamespace: true
+# Kubernetes would add variables for a service `spandrel` among those of the program.
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with index $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that all containers share. */}}
 {{- define "spandrel.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ printf "%s:%s" .Values.image.repository (include "spandrel.tag" .) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false

@@ -18,7 +18,9 @@ data:
   SPANDREL_PEERS_HTTP: {{ join " " $https | quote }}
   SPANDREL_FOUND: {{ ternary "if-all-empty" "false" .Values.founding.enabled | quote }}
   SPANDREL_REPLICATION: {{ .Values.founding.replication | quote }}
-  {{- if .Values.founding.enabled }}
+  {{- if .Values.founding.fromCold }}
+  SPANDREL_TAKE_OVER_STORE: {{ required "founding.fromCold needs the store in cold.url" .Values.cold.url | quote }}
+  {{- else if .Values.founding.enabled }}
   SPANDREL_SHARDS: {{ .Values.founding.shards | quote }}
   {{- end }}
   SPANDREL_ACCESS: {{ .Values.founding.access | quote }}
@@ -33,7 +35,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "spandrel.labels" . | nindent 4 }}
 data:
-  {{- (.Files.Glob "pod/*.sh").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "pod/*").AsConfig | nindent 2 }}
   {{- range $setting, $text := .Values.settings }}
   {{- with $text }}
   {{ $setting }}: {{ toJson . }}

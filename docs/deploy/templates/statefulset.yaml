@@ -30,37 +30,31 @@ metadata:
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
-  # A pod is ready only once a majority runs, so all must start at once. Upgrades still replace one pod at a time.
+  # A pod is ready only once a majority runs, so all must start at once.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # With OnDelete the job of rollout.yaml replaces the pods, or an operator does.
+  updateStrategy: {type: {{ ternary "RollingUpdate" "OnDelete" (eq (include "spandrel.rollout" .) "kubernetes") }}}
   minReadySeconds: 15
   selector:
     matchLabels: {{- include "spandrel.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "spandrel.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- $labels := merge (include "spandrel.selector" . | fromYaml) .Values.podLabels }}
+      {{- if hasKey (.Values.serviceAccount.annotations | default dict) "azure.workload.identity/client-id" }}
+      {{- $labels = merge $labels (dict "azure.workload.identity/use" "true") }}
+      {{- end }}
+      labels: {{- $labels | toYaml | nindent 8 }}
       annotations: {{- merge (dict "kubectl.kubernetes.io/default-container" "spandrel") .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       # No preStop: SIGTERM hands the shards over. 15 s for requests, 5 s for the shards, 10 s for the disk.
       terminationGracePeriodSeconds: 60
-      # Process 1 ignores SIGTERM unless it has a handler, and a node that waits to start has none.
-      shareProcessNamespace: true
-      # Kubernetes would add variables for a service `spandrel` among those of the program.
-      enableServiceLinks: false
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
-      {{- with index $.Values $key }}
-      {{ $key }}: {{ toJson . }}
-      {{- end }}
-      {{- end }}
+      {{- include "spandrel.pod" . | nindent 6 }}
       {{- $selector := dict "matchLabels" (include "spandrel.selector" . | fromYaml) }}
+      {{- $overZones := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $selector }}
+      {{- if or .Values.topologySpreadConstraints .Values.zones }}
+      topologySpreadConstraints: {{ .Values.topologySpreadConstraints | default (list $overZones) | toJson }}
+      {{- end }}
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
       {{- if eq .Values.antiAffinity "required" }}
       affinity:
@@ -91,6 +85,10 @@ spec:
             - {name: SPANDREL_JOIN_SECRET_FILE, value: /etc/spandrel/join/secret}
             {{- if .Values.joining.tlsSecretName }}
             - {name: SPANDREL_LINK_TLS_DIR, value: /etc/spandrel/tls}
+            {{- end }}
+            {{- if .Values.zones }}
+            - name: SPANDREL_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             {{- end }}
             {{- range $key, $value := .Values.node }}
             {{- if and $value (eq $key "corsOrigins") }}
@@ -133,9 +131,7 @@ spec:
           {{- include "spandrel.container" . | nindent 10 }}
           command: [sh, /etc/spandrel/files/apply-settings.sh]
           env: {{- include "spandrel.env" . | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
+          resources: {{ include "spandrel.helperResources" . }}
           volumeMounts:
             # Commands find the node's own admin token there.
             - {name: data, mountPath: /data, readOnly: true}
@@ -153,7 +149,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds the first two fields, and Argo CD would report their absence as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
