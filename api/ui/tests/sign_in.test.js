@@ -14,6 +14,7 @@ import { setStage } from "./support/stage.js";
 
 const skip = !NGINX && "nginx is missing: install it";
 const MANY = Array.from({ length: 500 }, (_, number) => `another-group-${number}`);
+const RELOAD = { name: "Reload to sign in" };
 const GROUPS = {
   ann: [...MANY, "shop-team", "finance"],
   bob: ["finance"],
@@ -99,9 +100,40 @@ describe("people behind nginx", { skip }, () => {
       async (page) => {
         await page.goto(`${url}/`);
         await page.getByText("may read no tenant").first().waitFor();
+        assert.equal(await page.getByRole("button", RELOAD).count(), 0);
       },
       { expected: /status of 403/ },
     ));
+
+  // The page said "The node answered with status 403." beside "Logged in as ann".
+  test("a session that has ended at the proxy offers a reload", () =>
+    visit(
+      "ann",
+      async (page) => {
+        const signIn = () => page.context().addCookies([{ name: "who", value: "ann", url }]);
+        // Asked directly, oauth2-proxy answers 401 with an empty object.
+        const json = (route) => route.fulfill({ status: 401, json: {} });
+        const ends = [() => page.context().clearCookies(), () => page.route("**/v1/**", json)];
+        await page.goto(`${url}/?tenant=shop`);
+        for (const end of ends) {
+          await page.getByRole("link", { name: /work of shop/ }).waitFor();
+          await end();
+          await page.locator("#find-text").press("Enter");
+          await page.getByText("A proxy refused the request").first().waitFor();
+          assert.equal(await page.getByText("Logged in as ann").count(), 0);
+          await Promise.all([signIn(), page.unrouteAll()]);
+          await page.getByRole("button", RELOAD).click();
+          await page.getByText("Logged in as ann").waitFor();
+        }
+      },
+      { expected: /status of 40[13]/ },
+    ));
+
+  // nginx answered 400 to the cookies of a user with 70 groups.
+  test("large cookies pass", async () => {
+    const cookie = `who=bob; session=${"x".repeat(12_000)}`;
+    assert.equal((await ask("bob", "/v1/session", { cookie })).status, 200);
+  });
 
   test("headers that a client writes itself change nothing", async () => {
     const claims = { "x-forwarded-user": "root", "x-forwarded-groups": "platform" };

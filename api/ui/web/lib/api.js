@@ -1,6 +1,7 @@
 // Requests to the node that served the page.
 
 import { loginAddress, parameters } from "./address.js";
+import { byId, element, fill } from "./dom.js";
 
 /** An error response of the node, with a human-readable message. */
 export class Refusal extends Error {
@@ -111,11 +112,28 @@ async function send(path, options) {
  * @returns {Promise<import("./types.js").ErrorDetail>}
  */
 async function refusal(response) {
-  try {
-    return (await response.json()).error;
-  } catch {
+  const body = await response.json().catch(() => null);
+  if (typeof body?.error?.code === "string") return body.error;
+  if (response.status !== 401 && response.status !== 403) {
     return { code: "http", message: `The node answered with status ${response.status}.` };
   }
+  offerReload();
+  const message = `A proxy refused the request with status ${response.status}. Reload the page to sign in again.`;
+  return { code: "proxy", message };
+}
+
+/** A proxy whose session has ended shows its sign-in only in place of a whole page. */
+function offerReload() {
+  if (document.getElementById("reload")) return;
+  const click = () => location.reload();
+  fill(
+    byId("account"),
+    element(
+      "button",
+      { id: "reload", type: "button", class: "action", click },
+      "Reload to sign in",
+    ),
+  );
 }
 
 /**

@@ -98,5 +98,6 @@ async function send(body, token) {
 
 /** @param {unknown} error */
 function isAboutToken(error) {
-  return error instanceof Refusal && (error.status === 401 || error.status === 403);
+  const isOfNode = error instanceof Refusal && error.detail.code !== "proxy";
+  return isOfNode && (error.status === 401 || error.status === 403);
 }
