@@ -44,6 +44,7 @@ class Client:
         self.url = urllib.parse.urlsplit(address if "://" in address else f"http://{address}")
         kind = http.client.HTTPSConnection if self.url.scheme == "https" else http.client.HTTPConnection
         self.connection, self.keep_alive = kind(self.url.netloc, timeout=timeout), keep_alive
+        self.headers: dict[str, str] = {}
 
     def timed(self, path: str, body: object = None) -> tuple[float, int, bytes]:
         """Milliseconds, status and body of the response to a GET, or to a POST of `body` as JSON."""
@@ -52,7 +53,7 @@ class Client:
         headers["cache-control"] = "no-cache"
         try:
             began = time.perf_counter()
-            self.connection.request("POST" if text else "GET", self.url.path + path, text, headers)
+            self.connection.request("POST" if text else "GET", self.url.path + path, text, {**headers, **self.headers})
             response = self.connection.getresponse()
             answer = response.read()
             return (time.perf_counter() - began) * 1e3, response.status, answer

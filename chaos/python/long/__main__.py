@@ -9,15 +9,21 @@ import pathlib
 import signal
 import sys
 
+from .image import image
+from .kubernetes import kubernetes
 from .openapi import openapi
 from .packages import packages
 from .parts import bank, chaos, cold_seeds, fuzz, hour, old_seeds, seeds
 from .recordings import recordings
+from .sign_in import sign_in
+from .stores import stores
 from .turn import Turn
 
 PARTS = {
     part.__name__.replace("_", "-"): part
-    for part in (seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, recordings, hour)
+    for part in (
+        seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, image, kubernetes, stores, sign_in, recordings, hour,
+    )
 }
 MOST_MINUTES = 7 * 24 * 60
 

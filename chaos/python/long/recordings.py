@@ -6,16 +6,13 @@ import shutil
 import sys
 import tempfile
 
+from .programs import from_conda
 from .turn import Turn
 
 
 def path_with_broker(turn: Turn) -> str:
     """Installs RabbitMQ from conda-forge if the PATH lacks it."""
-    prefix = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache", "spandrel/rabbitmq-server")
-    path = f"{os.environ['PATH']}:{prefix}/bin"
-    if not shutil.which("rabbitmq-server", path=path):
-        turn.run("micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "rabbitmq-server")
-    return path
+    return f"{os.environ['PATH']}:{os.path.dirname(from_conda(turn, 'rabbitmq-server', 'rabbitmq-server'))}"
 
 
 def recordings(turn: Turn) -> None:

@@ -39,7 +39,8 @@ class Turn:
     def take(self, part: Callable[[Turn], None]) -> None:
         print(f"== {self.directory.name} (log: {self.log})", flush=True)
         try:
-            part(self)
+            with failures_of_nodes():
+                part(self)
             self.is_finished = True
         except OutOfTime:
             pass
@@ -66,7 +67,8 @@ class Turn:
             if name in done:
                 continue
             try:
-                check(name)
+                with failures_of_nodes():
+                    check(name)
                 self.record(name)
             except Failed as failure:
                 self.record(name, str(failure))
@@ -101,6 +103,17 @@ class Turn:
         if self.failed:
             line += f", {len(self.failed)} failed: {', '.join(self.failed)} (see {self.log})"
         return line + ("; the round is complete" if self.is_finished else "; run it again to go on")
+
+
+@contextlib.contextmanager
+def failures_of_nodes() -> Iterator[None]:
+    """nodes.py exits with a text when something fails, and with a number after a signal. Only a signal ends the run."""
+    try:
+        yield
+    except SystemExit as ending:
+        if isinstance(ending.code, str):
+            raise Failed(ending.code) from ending
+        raise
 
 
 @contextlib.contextmanager

@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import sys
 import tempfile
 import unittest
 
@@ -40,6 +41,11 @@ class TurnTest(unittest.TestCase):
             os.set_blocking(reader.fileno(), True)
             self.assertEqual(reader.read(), "")
         self.assertIn("NO TIME", turn.summary())
+
+    def test_a_node_that_fails_ends_only_its_check(self):
+        turn = Turn(self.directory, 600)
+        turn.check_each(["a", "b"], lambda name: name == "b" or sys.exit("the node ended with 1"))
+        self.assertEqual((turn.failed, turn.passed), (["a"], ["b"]))
 
     def test_a_missing_program_fails_the_part(self):
         turn = Turn(self.directory, 600)
