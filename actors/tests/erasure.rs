@@ -7,9 +7,14 @@ use std::sync::atomic::Ordering;
 use spandrel_model::cold::AdoptRequest;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::query::Statement;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter};
+use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::settings::{Restore, VERSION_0_2};
+use spandrel_model::survey::SurveyRequest;
 use spandrel_model::tenancy::Author;
+use spandrel_model::traceql;
+use spandrel_runtime::Clock;
 use spandrel_test_spans::has_secret;
 
 use crate::store_accidents::old_copy::{COPY, adopt, back_up};
@@ -88,6 +93,29 @@ async fn searched(node: &TestNode, tenant: &TenantId) -> BTreeSet<u8> {
     found.iter().map(|one| one.trace_id.0[1]).collect()
 }
 
+/// The traces of a survey, and the spans of a series.
+async fn counted(node: &TestNode) -> (f64, f64) {
+    let (query, now) = (node.node.query(), node.clock.now());
+    let survey = SurveyRequest::of(&node.request(&shop(), SearchFilter::default()));
+    let outcomes = query.survey(survey).await.unwrap().survey.outcomes;
+    let Ok(Statement::Metrics(spans)) = traceql::parse("{} | count_over_time()") else {
+        panic!("no series");
+    };
+    let series = SeriesRequest {
+        tenant: shop(),
+        query: spans,
+        steps: Steps::instant(now.minus(24 * HOUR), now.plus(HOUR)),
+        exemplars: 0,
+        timeout_ms: 10_000,
+        options: Default::default(),
+    };
+    let series = query.series(series).await.unwrap().series;
+    (
+        outcomes.iter().map(|one| one.traces).sum(),
+        series[0].samples[0].1,
+    )
+}
+
 async fn three(cluster: &Cluster) -> [TestNode; 3] {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     nodes[0]
@@ -147,7 +175,9 @@ async fn no_file_and_no_object_has_the_secret_and_the_other_traces_stay() {
     erase(first, &[11, 12, 13, 14]).await.unwrap();
     assert_eq!(found(first, 1..=14).await, [1, 2, 3]);
     assert_eq!(searched(first, &shop()).await, [1, 2, 3].into());
+    assert_eq!(counted(first).await, (3.0, 3.0));
     await_end(first).await;
+    assert_eq!(counted(first).await, (3.0, 3.0));
     assert_eq!(places(&cluster, &[1, 2, 3]), [].into());
 
     let again = nodes[1]
@@ -179,7 +209,7 @@ async fn no_file_and_no_object_has_the_secret_and_the_other_traces_stay() {
     new.node.stop().await;
 }
 
-/// The terms of the index are compressed, so only the index itself can tell that it has one.
+/// The terms of the index are compressed, so only the index itself can tell that it has one. Trace 12 is still open at the end.
 #[tokio::test(start_paused = true)]
 async fn the_index_forgets_the_names_of_erased_traces() {
     let (cluster, node, _) = production().await;
@@ -187,7 +217,7 @@ async fn the_index_forgets_the_names_of_erased_traces() {
         service: SECRET,
         ..span(11, 1, 0)
     };
-    node.send(&shop(), &[named]).await;
+    node.send(&shop(), std::slice::from_ref(&named)).await;
     keep(&[&node], &shop(), 4).await;
     let services = async || {
         let request = NamesRequest {
@@ -210,7 +240,8 @@ async fn the_index_forgets_the_names_of_erased_traces() {
     segments.extend(files(&cluster.data_dir(1).join("values")));
     assert!(!segments.is_empty());
 
-    erase(&node, &[11]).await.unwrap();
+    node.send(&shop(), &[Sent { trace: 12, ..named }]).await;
+    erase(&node, &[11, 12]).await.unwrap();
     assert!(!services().await.1, "the list says that it may be wrong");
     await_end(&node).await;
     assert_eq!(services().await, (vec!["shop".to_owned()], true));

@@ -34,6 +34,7 @@ fn hide(journal: &Journal) {
     journal.hide(ErasedTraces {
         erasure: Erasure(1),
         tenants: [(tenant("a"), [LEAKED].into())].into(),
+        ..ErasedTraces::default()
     });
 }
 

@@ -411,10 +411,10 @@ impl ShardState {
         )
     }
 
-    /// Adds the names in the tenant's entries whose start is in the range.
+    /// Adds the names in the tenant's entries whose start is in the range, except for those of erased traces.
     pub fn names(
         &self,
-        tenant: &TenantId,
+        (tenant, erased): (&TenantId, &BTreeSet<TraceId>),
         (from, to): (UnixNanos, UnixNanos),
         depth: Depth,
         names: &mut LiveNames,
@@ -429,7 +429,8 @@ impl ShardState {
             .filter(|entry| entry.tenant as usize == number && depth.includes(entry))
         {
             let start = entry.earliest();
-            if start < from || start >= to || entry.dropped_by().is_some() {
+            let is_hidden = entry.dropped_by().is_some() || erased.contains(&entry.trace_id);
+            if start < from || start >= to || is_hidden {
                 continue;
             }
             // The earlier spans of a late keep are in no block yet.

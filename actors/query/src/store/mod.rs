@@ -229,13 +229,19 @@ impl Store {
         self.port.shard(&self.tenant, trace_id)
     }
 
-    /// The traces that sums leave out: those that the coordinator has judged, and the erased ones while files may have them.
+    /// The traces that sums leave out: those that the coordinator has judged, and the erased ones while anything may have
+    /// them. Their entries and their verdicts outlast their spans.
     pub(crate) fn left_out(&self, judged: &BTreeSet<TraceId>) -> BTreeSet<TraceId> {
-        let state = Arc::clone(&self.port.cluster.borrow());
-        if !Erasure::is_under_way(&*state) {
+        let (state, storage) = (
+            Arc::clone(&self.port.cluster.borrow()),
+            &self.shared.storage,
+        );
+        let erased = self.shared.erased(&state);
+        let last_verdict = erased.last_at.plus(storage.recovery_window_nanos);
+        if !Erasure::is_under_way(&*state) && storage.journal.covered_since() > last_verdict {
             return judged.clone();
         }
-        judged | self.shared.erased(&state).of_tenant(&self.tenant)
+        judged | erased.of_tenant(&self.tenant)
     }
 
     /// The first bucket that the tenant keeps and that may have spans which start at this time or later.

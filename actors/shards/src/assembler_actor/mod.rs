@@ -264,7 +264,13 @@ impl AssemblerState {
             }
             AssemblerMessage::Names(tenant, range, depth, reply) => {
                 let mut names = LiveNames::default();
-                self.state.names(&tenant, range, depth, &mut names);
+                let erased = self.shared.storage.journal.erased();
+                self.state.names(
+                    (&tenant, erased.of_tenant(&tenant)),
+                    range,
+                    depth,
+                    &mut names,
+                );
                 let _ = reply.send(names);
             }
             AssemblerMessage::LiveTraces(tenant, range, depth, reply) => {

@@ -187,6 +187,8 @@ impl ErasedList {
 pub struct ErasedTraces {
     /// The erasure that has made them.
     pub erasure: Erasure,
+    /// The time of the newest list.
+    pub last_at: UnixNanos,
     /// Their ids, for each tenant that has some.
     pub tenants: BTreeMap<TenantId, BTreeSet<TraceId>>,
 }
@@ -194,12 +196,18 @@ pub struct ErasedTraces {
 impl ErasedTraces {
     /// Reads the lists of a cluster.
     pub fn of(cluster: &dyn StoredSettings) -> Self {
-        let mut tenants = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut all = Self {
+            erasure: Erasure::last(cluster),
+            ..Self::default()
+        };
         for list in ErasedList::all::<String>(cluster).into_values() {
-            tenants.entry(list.tenant).or_default().extend(list.traces);
+            all.last_at = all.last_at.max(list.at);
+            all.tenants
+                .entry(list.tenant)
+                .or_default()
+                .extend(list.traces);
         }
-        let erasure = Erasure::last(cluster);
-        Self { erasure, tenants }
+        all
     }
 
     /// The erased traces of a tenant.

@@ -18,6 +18,7 @@ fn begin(store: &BlockStore) -> Result<BlockRewrite, BlockError> {
     let erased = ErasedTraces {
         erasure: Erasure(1),
         tenants: [(tenant("a"), [trace(7)].into())].into(),
+        ..ErasedTraces::default()
     };
     BlockRewrite::new(store, (BUCKET, Path::new("/data/draft")), Arc::new(erased))
 }
