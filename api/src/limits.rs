@@ -150,8 +150,8 @@ pub const DEFAULT_LISTED_COSTS: usize = 20;
 pub const MAX_LISTED_COSTS: usize = 1_000;
 /// Nanoseconds that a search looks back by default: an hour.
 pub const DEFAULT_LOOKBACK_NANOS: u64 = 3_600 * 1_000_000_000;
-/// Longest query string in bytes.
-pub const MAX_QUERY_STRING_BYTES: usize = 16 << 10;
+/// Longest query string in bytes: the server library takes no longer address. Grafana sends its queries there.
+pub const MAX_QUERY_STRING_BYTES: usize = (64 << 10) - 2;
 /// Most parameters of a query string.
 pub const MAX_PARAMETERS: usize = 128;
 /// Most values of a parameter that may be repeated, and most conditions of a typed text.
@@ -368,6 +368,8 @@ pub const MAX_CONNECTIONS: u64 = 1_000;
 pub const SMALL_REQUEST_BYTES: usize = 16 << 10;
 /// Most bytes of the headers of one request.
 pub const MAX_HEADER_BYTES: u32 = 32 << 10;
+/// The same on the port for queries, where the address counts too and may be long.
+pub const MAX_QUERY_HEADER_BYTES: u32 = MAX_HEADER_BYTES + (64 << 10);
 /// Most headers of one HTTP/1 request.
 pub const MAX_HEADERS: usize = 64;
 /// Bytes that HTTP/1 buffers for each of the [`WIDE_CONNECTIONS`].
@@ -412,9 +414,11 @@ pub const MAX_CLIENT_TRACE_BYTES: usize = 256 << 20;
 /// Most bytes of one resource's spans, or of one trace of Jaeger, in a file. Their resource may come after them, so they
 /// are in memory together.
 pub const MAX_FILE_PIECE_BYTES: usize = 256 << 20;
+/// Bytes at which a list of Zipkin's spans in a file is converted before its end. Parts of a span are joined within them.
+pub const FILE_ZIPKIN_BYTES: usize = 16 << 20;
 /// Most objects and arrays around the spans of a file. The known forms have up to three.
 pub const MAX_FILE_WRAPPERS: usize = 8;
-/// Most bytes of a field's name that the reader of files keeps. The known names have up to 14.
+/// Most bytes of a field's name that the reader of files keeps. The known names have up to 17.
 pub const MAX_FILE_NAME_BYTES: usize = 64;
 /// Milliseconds of silence after which the leader that a node of version 0.1.0 names has lost its leadership: a majority
 /// would have elected another one by then.
@@ -422,7 +426,7 @@ pub const LEADER_SILENT_MS: u64 = 3_000;
 /// Messages that wait in a stream of the query service.
 pub const STREAM_QUEUE: usize = 4;
 
-/// Largest request of MCP in bytes: a query of 8 KiB, escaped, and the description of the client.
+/// Largest request of MCP in bytes: a query far longer than agents write, and the description of the client.
 pub const MAX_MCP_REQUEST_BYTES: usize = 32 << 10;
 /// Milliseconds in which the body of such a request must arrive.
 pub const MCP_BODY_MS: u64 = 10_000;

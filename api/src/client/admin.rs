@@ -17,7 +17,7 @@ use crate::dto::{
     IndexedKeysResponse, PolicyResponse, RulesResponse, SetIndexedKeysRequest, SetRetentionRequest,
     SettingResponse, StatusResponse, TenantsResponse,
 };
-use crate::limits::MAX_CLIENT_ANSWER_BYTES;
+use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_QUERY_STRING_BYTES};
 
 impl Client {
     /// The node's state.
@@ -169,6 +169,16 @@ impl Client {
         &self,
         path: &str,
     ) -> Result<T, ClientError> {
+        if path.len() > MAX_QUERY_STRING_BYTES {
+            return Err(ClientError::Invalid {
+                field: "request",
+                value: path.split('?').next().unwrap_or_default().to_owned(),
+                message: format!(
+                    "its address would have {} bytes, and the limit is {MAX_QUERY_STRING_BYTES}: shorten the query, such as with a pattern in place of a list of names",
+                    path.len()
+                ),
+            });
+        }
         let mut request = Request::builder().uri(path);
         if let Some(tenant) = &self.tenant {
             request = request.header(TENANT_KEY, tenant.as_encoded_bytes());

@@ -14,7 +14,7 @@ pub enum ClientError {
     /// The address or a header cannot be used.
     #[error("{field} `{value}` cannot be used: {message}")]
     Invalid {
-        /// The option at fault: `addr`, `tenant` or `trace id`.
+        /// The option at fault: `addr`, `tenant`, `trace id` or `request`.
         field: &'static str,
         /// The value that was given.
         value: String,

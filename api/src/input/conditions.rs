@@ -225,7 +225,7 @@ impl Declared for Conditions {
             (
                 "q",
                 Kind::Text,
-                "TraceQL of up to 8 KiB, which the other conditions narrow.",
+                "TraceQL of up to 128 KiB (an address has at most 64 KiB), which the other conditions narrow.",
             ),
             (
                 "text",

@@ -156,7 +156,7 @@ mod tests {
             "a=%g0",
             "a=%0x",
             "a=%ff",
-            &"x".repeat(20_000),
+            &"x".repeat(MAX_QUERY_STRING_BYTES + 1),
             &"a&".repeat(200),
         ] {
             assert!(Parameters::parse(Some(bad)).is_err(), "{bad}");

@@ -32,8 +32,8 @@ use crate::limits::{
     ACCEPT_PAUSE_MS, CONNECTION_WINDOW_BYTES, DRAIN_MS, FIRST_BYTES_PAUSE_MS,
     FIRST_BYTES_TIMEOUT_MS, FRAME_BYTES, HEADER_TIMEOUT_MS, HTTP1_BUFFER_BYTES, KEEPALIVE_MS,
     KEEPALIVE_TIMEOUT_MS, MAX_CONCURRENT_STREAMS, MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_HEADERS,
-    NARROW_FRAME_BYTES, NARROW_HTTP1_BUFFER_BYTES, NARROW_WINDOW_BYTES, SMALL_REQUEST_BYTES,
-    STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
+    MAX_QUERY_HEADER_BYTES, NARROW_FRAME_BYTES, NARROW_HTTP1_BUFFER_BYTES, NARROW_WINDOW_BYTES,
+    SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
 };
 use crate::server::drain_body::DrainedBody;
 use crate::server::error::ApiError;
@@ -225,14 +225,19 @@ impl Received {
     }
 }
 
-fn builder(windows: &Windows) -> Builder<TokioExecutor> {
+fn builder(windows: &Windows, clients: ClientKind) -> Builder<TokioExecutor> {
+    // The credit of a connection with small buffers does not cover a long address.
+    let header_bytes = match (clients, windows.request) {
+        (ClientKind::Query, usize::MAX) => MAX_QUERY_HEADER_BYTES,
+        _ => MAX_HEADER_BYTES,
+    };
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(HEADER_TIMEOUT_MS))
         .max_headers(MAX_HEADERS)
-        .max_buf_size(windows.http1_buffer);
+        .max_buf_size(windows.http1_buffer.max(header_bytes as usize));
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -240,7 +245,7 @@ fn builder(windows: &Windows) -> Builder<TokioExecutor> {
         .initial_connection_window_size(windows.connection)
         .max_frame_size(windows.frame)
         .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
-        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_header_list_size(header_bytes)
         .keep_alive_interval(Duration::from_millis(KEEPALIVE_MS))
         .keep_alive_timeout(Duration::from_millis(KEEPALIVE_TIMEOUT_MS));
     builder
@@ -285,7 +290,7 @@ async fn serve_connection(
         let response = grpc_web::route(router.clone(), request);
         response.inspect(move |_| answered.bytes.store(0, Ordering::Relaxed))
     });
-    let builder = builder(windows);
+    let builder = builder(windows, service.clients);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answer));
     let (stop, too_many) = (pin!(stopped.changed()), pin!(received.too_many.notified()));
     let ended = tokio::select! {

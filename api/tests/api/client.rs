@@ -246,3 +246,13 @@ async fn the_otlp_port_refers_queries_to_the_native_api() {
         );
     }
 }
+
+/// The client blamed the node for an address that it could not build itself.
+#[tokio::test]
+async fn a_request_that_fits_no_address_is_refused_with_advice() {
+    let node = Node::start(Fake::default()).await;
+    let mut cost = spandrel_api::client::CostParameters::default();
+    cost.by = Some("a".repeat(spandrel_api::limits::MAX_QUERY_STRING_BYTES));
+    let error = client(&node).await.cost(&cost).await.unwrap_err();
+    assert!(error.to_string().contains("shorten the query"), "{error}");
+}

@@ -127,3 +127,23 @@ async fn a_partial_search_ends_with_unfinished_jobs() {
         assert_eq!(answer["metrics"]["totalJobs"], rounds + 1);
     }
 }
+
+/// With "All" chosen, Grafana writes every pod into the address, which passed the limits of queries and of headers.
+#[tokio::test]
+async fn a_long_query_fits_into_the_address_of_any_connection() {
+    let node = Node::start(Fake::default()).await;
+    let mut idle = Vec::new();
+    for _ in 0..spandrel_api::limits::WIDE_CONNECTIONS {
+        idle.push(tokio::net::TcpStream::connect(node.http).await.unwrap());
+    }
+    let pods =
+        Vec::from_iter((0..1_800).map(|n| format!("checkout-worker-{:09x}-{n:05x}", n * 7_919)));
+    let q = format!("%7Bresource.pod%3D~%22{}%22%7D", pods.join("%7C"));
+    let request = Request::get(format!("http://{}/api/search?limit=1&q={q}", node.http));
+    let answer = send(request.header("cookie", "a".repeat(20_000)), "")
+        .await
+        .unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    let asked = node.fake.search.lock().take().unwrap().filter.query;
+    assert!(asked.to_string().contains(&pods.join("|")));
+}

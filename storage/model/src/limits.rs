@@ -113,8 +113,10 @@ pub const MAX_RESULT_SPANS: usize = 1_000;
 pub const MAX_RESULT_VALUE_BYTES: usize = 512 << 10;
 /// Most traces of one page of a search.
 pub const MAX_SEARCH_LIMIT: usize = 1_000;
-/// Longest TraceQL query in bytes: it fits into the address of a request.
-pub const MAX_QUERY_BYTES: usize = 8 << 10;
+/// Longest TraceQL query in bytes, as in Tempo. Grafana writes all values of a variable into one, such as 3,000 pods.
+pub const MAX_QUERY_BYTES: usize = 128 << 10;
+/// Longest TraceQL of a policy in bytes. Every node compiles the policy file, and those of 0.2 take no more.
+pub const MAX_POLICY_QUERY_BYTES: usize = 8 << 10;
 /// Deepest nesting of parentheses and operators in a query: parser, printer and evaluator recurse this deep. A chain of
 /// `&&` or of `||` in a filter is one level.
 pub const MAX_QUERY_DEPTH: usize = 32;
@@ -125,6 +127,9 @@ pub const MAX_QUERY_CONDITIONS: usize = 512;
 pub const MAX_QUERY_STAGES: usize = 128;
 /// Most regular expressions of a query: each may take twice `MAX_REGEX_BYTES`, 16 MiB in total at worst.
 pub const MAX_QUERY_PATTERNS: usize = 32;
+/// Compiled bytes that a long regular expression of a query may take instead, for each byte of its text. A letter takes
+/// about 32, and a list of host names with unescaped dots about 100. The longest query so takes twice 16 MiB more at worst.
+pub const PATTERN_BYTES_PER_BYTE: usize = 128;
 /// Depth, stages and regular expressions of a query from another node may be this many times the limits above: it also
 /// has the native conditions, and the printer adds parentheses.
 pub const PEER_QUERY_FACTOR: usize = 5;
@@ -258,6 +263,9 @@ pub const MAX_SERIES: usize = 10_000;
 /// Most values or keys whose cost is known one by one. Beyond them the smaller half becomes one sum, so that a field with a
 /// value for each span takes about 1 MB besides its labels.
 pub const MAX_COST_ROWS: usize = 10_000;
+/// Memory in bytes for the resources that a report of cost has met: 30,000 by service, or 2,000 by key. Beyond it they are
+/// forgotten, and one that comes again counts again.
+pub const MAX_COST_CONTEXT_BYTES: usize = 4 << 20;
 /// Most series times steps of a query: 8 MB of counts on each node, and about 40 MB of JSON.
 pub const MAX_SAMPLES: usize = 1_000_000;
 /// Memory of the label values of all series of an aggregation in bytes: 400 for each of `MAX_SERIES`.

@@ -14,9 +14,14 @@ use crate::limits::{MAX_REGEX_BYTES, MAX_REGEX_DEPTH};
 
 /// Compiles an expression of the `regex` crate within the limits.
 pub(crate) fn compile(source: &str) -> Result<Regex, regex::Error> {
+    compile_within(source, MAX_REGEX_BYTES)
+}
+
+/// The same with another limit for the compiled form, and for the automaton that is built while it matches.
+pub(crate) fn compile_within(source: &str, most_bytes: usize) -> Result<Regex, regex::Error> {
     RegexBuilder::new(source)
-        .size_limit(MAX_REGEX_BYTES)
-        .dfa_size_limit(MAX_REGEX_BYTES)
+        .size_limit(most_bytes)
+        .dfa_size_limit(most_bytes)
         .nest_limit(MAX_REGEX_DEPTH)
         .build()
 }

@@ -101,11 +101,11 @@ fn read(text: &str) -> (Kind, usize) {
         '\'' | '\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' => {
             let message =
                 "text needs straight double quotes or backticks, as in \"text\"".to_owned();
-            let length = (first == '\'').then(|| literal::quoted_length(text));
-            (
-                Kind::Invalid(message),
-                length.flatten().unwrap_or(first.len_utf8()),
-            )
+            let length = match first {
+                '\'' => literal::quoted_length(text).unwrap_or(text.len()),
+                _ => first.len_utf8(),
+            };
+            (Kind::Invalid(message), length)
         }
         c if c.is_alphabetic() || c == '_' => {
             let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | ':');

@@ -5,9 +5,9 @@ use std::ops::Range;
 use super::lexer::{self, Kind, Token};
 use super::{QueryError, advice, words};
 use crate::limits::{
-    MAX_PEER_QUERY_BYTES, MAX_PEER_QUERY_CONDITIONS, MAX_QUERY_AGGREGATIONS, MAX_QUERY_BYTES,
-    MAX_QUERY_CONDITIONS, MAX_QUERY_DEPTH, MAX_QUERY_PATTERNS, MAX_QUERY_STAGES,
-    MAX_SELECTED_FIELDS, PEER_QUERY_FACTOR,
+    MAX_PEER_QUERY_BYTES, MAX_PEER_QUERY_CONDITIONS, MAX_POLICY_QUERY_BYTES,
+    MAX_QUERY_AGGREGATIONS, MAX_QUERY_BYTES, MAX_QUERY_CONDITIONS, MAX_QUERY_DEPTH,
+    MAX_QUERY_PATTERNS, MAX_QUERY_STAGES, MAX_SELECTED_FIELDS, PEER_QUERY_FACTOR,
 };
 use crate::query::Field;
 
@@ -17,6 +17,7 @@ pub(super) type Parsed<T> = Result<T, QueryError>;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Origin {
     User,
+    Policy,
     Peer,
 }
 
@@ -50,6 +51,7 @@ impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str, origin: Origin) -> Parsed<Self> {
         let (most, factor, max_conditions) = match origin {
             Origin::User => (MAX_QUERY_BYTES, 1, MAX_QUERY_CONDITIONS),
+            Origin::Policy => (MAX_POLICY_QUERY_BYTES, 1, MAX_QUERY_CONDITIONS),
             Origin::Peer => (
                 MAX_PEER_QUERY_BYTES,
                 PEER_QUERY_FACTOR,
@@ -174,6 +176,11 @@ impl<'t> Parser<'t> {
             return Err(self.error_here(format!("the query has more than {most} {what}")));
         }
         Ok(())
+    }
+
+    /// Whether a further condition would be counted. An error takes time in proportion to the text before it.
+    pub(super) fn has_room_for_condition(&self) -> bool {
+        self.counts[Counted::Conditions as usize] < self.max_conditions
     }
 
     pub(super) fn max_depth(&self) -> usize {

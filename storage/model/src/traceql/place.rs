@@ -2,6 +2,7 @@
 
 use super::lexer::{self, Kind, Token};
 use super::words::{self, FUNCTIONS};
+use crate::limits::MAX_QUERY_DEPTH;
 
 /// A bracket that is open.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -31,7 +32,7 @@ pub(super) struct Place<'t> {
 }
 
 impl<'t> Place<'t> {
-    /// `None` in a comment.
+    /// `None` in a comment, and after far more open brackets than a query may have: each `}` looks through them.
     pub(super) fn of(text: &'t str, at: usize) -> Option<Self> {
         let mut place = Self {
             text,
@@ -53,6 +54,9 @@ impl<'t> Place<'t> {
             }
             read_to = token.span.end;
             place.pass(token);
+            if place.frames.len() > 2 * MAX_QUERY_DEPTH {
+                return None;
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! The part of TraceQL that a sampling policy may use. It is checked on the tokens, because they have places.
 
 use super::lexer::{Kind, token_at};
-use super::{QueryError, parse, words};
+use super::parser::{Origin, Parser};
+use super::{QueryError, words};
 use crate::query::{Field, Scope, Spansets, Statement};
 
 const FIELDS: &str = "a policy can read only span. and resource. attributes, name, kind, status, duration and span:parentID";
@@ -9,9 +10,9 @@ const FIELDS: &str = "a policy can read only span. and resource. attributes, nam
 /// Parses filters that are joined by `&&` and `||`, and counts their regular expressions.
 ///
 /// # Errors
-/// As [`parse`], and for any other query or a field that the scanner does not report.
+/// As [`parse`](super::parse), and for any other query or a field that the scanner does not report.
 pub(crate) fn parse_policy(text: &str) -> Result<(Spansets, usize), QueryError> {
-    let statement = parse(text)?;
+    let statement = Parser::new(text, Origin::Policy)?.statement()?;
     let (mut token, mut is_in_filter, mut patterns) = (token_at(text, 0), false, 0);
     while token.kind != Kind::End {
         let word = text.get(token.span.clone()).unwrap_or_default();

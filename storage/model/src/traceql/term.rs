@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use super::literal::Numeral;
-use super::parser::{Counted, Parsed, Parser};
+use super::parser::{Counted, Origin, Parsed, Parser};
 use super::{QueryError, advice, lower};
 use crate::evaluate::computed;
+use crate::limits::MAX_REGEX_BYTES;
 use crate::predicate::{Comparison, Predicate};
 use crate::query::{Arithmetic, Field, Pattern, Value};
 
@@ -411,7 +412,11 @@ impl Parser<'_> {
             ));
         };
         self.count(Counted::Patterns)?;
-        let pattern = Pattern::new(source).map_err(|reason| {
+        let pattern = match self.origin {
+            Origin::Policy => Pattern::within(source, MAX_REGEX_BYTES),
+            Origin::User | Origin::Peer => Pattern::new(source),
+        };
+        let pattern = pattern.map_err(|reason| {
             let message = advice::for_pattern(source, &reason.to_string());
             self.error(right.span.clone(), message)
         })?;

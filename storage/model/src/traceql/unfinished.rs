@@ -50,7 +50,7 @@ impl Parser<'_> {
 
     fn complete_condition(&mut self, cursor: Option<usize>) -> Predicate {
         let start = self.read_to;
-        if self.count(Counted::Conditions).is_ok() {
+        if self.has_room_for_condition() && self.count(Counted::Conditions).is_ok() {
             if let Some(group) = self.group_of_conditions(cursor) {
                 return group;
             }

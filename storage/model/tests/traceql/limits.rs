@@ -6,7 +6,8 @@ use spandrel_model::limits::{
     MAX_QUERY_DEPTH, MAX_QUERY_PATTERNS, MAX_QUERY_STAGES, MAX_SELECTED_FIELDS, MAX_TOP_SERIES,
     PEER_QUERY_FACTOR,
 };
-use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::query::{Pattern, Spansets, Statement};
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::traceql::{parse, parse_from_peer};
 
 use crate::traceql_text::check_any;
@@ -139,10 +140,73 @@ fn the_deepest_query_of_a_peer_fits_the_stack() {
 #[test]
 fn unfinished_text_of_any_depth_fits_the_stack() {
     on_small_stack(|| {
-        for part in ["(", "{", "!", "-", "!(", "(.a=1&&", ".a=1||.b=1&&", "by("] {
+        for part in [
+            "(",
+            "{",
+            "!",
+            "-",
+            "!(",
+            "(.a=1&&",
+            ".a=1||.b=1&&",
+            "by(",
+            "\\'",
+            "&&",
+            "((}",
+        ] {
             let run = part.repeat((MAX_QUERY_BYTES - 1) / part.len());
             check_any(&run);
             check_any(&format!("{{{run}"));
         }
     });
+}
+
+fn pods(count: u64) -> Vec<String> {
+    let name = |n| {
+        format!(
+            "worker-{:09x}-{n:05x}.ec2.internal",
+            n * 0x9e37_79b9 % (1 << 36)
+        )
+    };
+    (0..count).map(name).collect()
+}
+
+/// With "All" chosen, Grafana writes every value of a variable into the query. 300 pods passed the limit of its length,
+/// and that of a compiled expression.
+#[test]
+fn all_values_of_a_variable_fit_into_a_query() {
+    let pods = pods(3_000);
+    let list = pods.join("|");
+    for source in [format!("({list}).*"), list.replace('.', "\\."), list] {
+        let pattern = Pattern::new(&source).unwrap();
+        assert!(pattern.matches(&pods[2_500]) && !pattern.matches(&pods[2_500][1..]));
+        let statement = parse(&format!("{{ resource.pod =~ `{source}` }}")).unwrap();
+        assert_eq!(parse_from_peer(&statement.to_string()), Ok(statement));
+    }
+    let tests = Vec::from_iter(
+        pods[..300]
+            .iter()
+            .map(|pod| format!("resource.pod=`{pod}`")),
+    );
+    check_any(&format!("{{ {} }}", tests.join(" || ")));
+    assert!(parse(&format!("{{ {} }}", tests.join(" || "))).is_ok());
+    let error = Pattern::new("(a{1000}){1000}").unwrap_err().to_string();
+    assert!(error.contains("too large"), "{error}");
+}
+
+/// Nodes of 0.2 compile the policy file too, and would refuse it.
+#[test]
+fn the_query_of_a_policy_stays_within_the_released_limits() {
+    let file = |source: &str| {
+        let yaml =
+            format!("policies: [{{name: a, type: traceql, query: '{{ name =~ `{source}` }}'}}]");
+        PolicyFile::parse(&yaml).err().map(|error| error.message)
+    };
+    assert_eq!(file("a|b"), None);
+    assert!(
+        file(&pods(300).join("|"))
+            .unwrap()
+            .contains("the limit is 8192")
+    );
+    let large = format!("{}b{{9000}}", "a".repeat(8_000));
+    assert!(Pattern::new(&large).is_ok() && file(&large).unwrap().contains("too large"));
 }
