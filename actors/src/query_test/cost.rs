@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use opentelemetry_proto::tonic::trace::v1::span::Event;
-use opentelemetry_proto::tonic::trace::v1::{Span, Status};
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span, Status};
 use prost::Message;
 use spandrel_model::ids::NodeId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
@@ -12,7 +12,7 @@ use spandrel_model::query::{Field, Statement, Value};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::series::{CostBy, CostRequest, Costs};
 use spandrel_model::traceql;
-use spandrel_test_spans::text;
+use spandrel_test_spans::{encoded, of_resource, of_service, text};
 
 use super::cluster::support::cold::move_now;
 use super::cluster::support::{ERRORS_ONLY, HOUR, TestClock, pass, span, start};
@@ -97,6 +97,20 @@ fn expected(spans: &[Span]) -> [Rows; 2] {
     [names, keys]
 }
 
+/// The bytes of the resource and the scope of a service.
+fn context_bytes(of: &ResourceSpans) -> f64 {
+    let scope = of.scope_spans[0]
+        .scope
+        .as_ref()
+        .map_or(0, Message::encoded_len);
+    f64::from(u32::try_from(of.resource.as_ref().unwrap().encoded_len() + scope).unwrap())
+}
+
+/// Those of the service of [`send_raw`].
+fn shop_bytes() -> f64 {
+    context_bytes(&of_service("shop", [raw(1, 1)]))
+}
+
 /// Checks both tables and `span:size` in series. Returns the table by key.
 async fn assert_cost(query: &dyn Query, spans: &[Span], when: &str) -> Costs {
     let [names, keys] = expected(spans);
@@ -111,16 +125,28 @@ async fn assert_cost(query: &dyn Query, spans: &[Span], when: &str) -> Costs {
     }
     let mut last = Costs::default();
     for (by, rows) in [(BY_NAME, names), (CostBy::Key, keys)] {
-        last = costs(query, request(by)).await;
-        let found = last
-            .rows
-            .iter()
-            .map(|(value, cost)| (value.clone(), (cost.spans, cost.bytes)));
-        assert_eq!(
-            (Rows::from_iter(found), last.total.bytes),
-            (rows, bytes),
-            "{when}"
+        last = costs(query, request(by.clone())).await;
+        let found = last.rows.iter();
+        let mut found =
+            Rows::from_iter(found.map(|(value, cost)| (value.clone(), (cost.spans, cost.bytes))));
+        // The resource counts once on each node that reads spans of it.
+        let of_resource = (last.total.bytes - bytes).round();
+        assert!(
+            [1.0, 2.0, 3.0].contains(&(of_resource / shop_bytes())),
+            "{when}: {last:?}"
         );
+        if by == CostBy::Key {
+            let (with_service, _) = found.remove(&"service.name".into()).unwrap();
+            assert_eq!((found, with_service), (rows, last.total.spans), "{when}");
+            continue;
+        }
+        assert!(found.keys().eq(rows.keys()), "{when}: {found:?}");
+        let mut added = 0.0;
+        for (found, row) in found.values().zip(rows.values()) {
+            assert!(found.0 == row.0 && found.1 >= row.1, "{when}: {last:?}");
+            added += found.1 - row.1;
+        }
+        assert_eq!(added.round(), of_resource, "{when}");
     }
     last
 }
@@ -171,7 +197,7 @@ async fn sizes_are_the_same_in_the_journal_in_pages_and_in_archives() {
     assert_eq!(paged.spans_without_page, 0.0);
     assert_eq!(
         paged.total.disk_bytes.round(),
-        f64::from(u32::try_from(on_disk).unwrap())
+        f64::from(u32::try_from(on_disk).unwrap()) + shop_bytes()
     );
     let (largest, cost) = &paged.rows[0];
     assert_eq!(*largest, "noise".into());
@@ -190,7 +216,10 @@ async fn sizes_are_the_same_in_the_journal_in_pages_and_in_archives() {
     )
     .await;
     let bytes = u32::try_from(roots.iter().map(|span| span.encoded_len()).sum::<usize>()).unwrap();
-    assert_eq!((some.total.bytes, some.rows.len()), (bytes.into(), 2));
+    assert_eq!(
+        (some.total.bytes, some.rows.len()),
+        (f64::from(bytes) + shop_bytes(), 3)
+    );
     let of_other = CostRequest {
         tenant: other,
         ..request(BY_NAME)
@@ -213,6 +242,52 @@ async fn sizes_are_the_same_in_the_journal_in_pages_and_in_archives() {
     assert_eq!(archived.rows[0].0, "noise".into());
     assert_search(&*query, 17, "in an archive").await;
     assert_eq!(node.node.shared.scans.pool.used(), 0);
+    node.node.stop().await;
+}
+
+/// Short-lived processes with long command lines took most of the disk, and the report named another service.
+#[tokio::test(start_paused = true)]
+async fn each_resource_costs_once_however_many_pages_have_it() {
+    let (_cluster, node, _objects) = one_node(KEEP_ALL_POLICY).await;
+    let process = |number: u8, trace: u8| {
+        let line = text("command_line", format!("{number:03}").repeat(1_000));
+        of_resource(vec![text("service.name", "builder"), line], [raw(trace, 1)])
+    };
+    let mut expected = 0.0;
+    for page in [0, 10, 20] {
+        let sent = Vec::from_iter((1..=10).map(|number| process(number, page + number)));
+        for one in &sent {
+            expected +=
+                f64::from(u32::try_from(one.scope_spans[0].spans[0].encoded_len()).unwrap());
+            expected += if page == 0 { context_bytes(one) } else { 0.0 };
+        }
+        let bytes = bytes::Bytes::from(encoded(sent));
+        let (ingest, body) = (node.node.ingest(), (bytes.len() as u64, || bytes.clone()));
+        let patience = std::time::Duration::from_secs(5);
+        ingest.send(&tenant(), body, patience).await.unwrap();
+        send_raw(&node, spans(100 + page..=100 + page)).await;
+        pass(12).await;
+        node.flush().await;
+    }
+    for place in ["pages", "archives"] {
+        let query = uncached(&node);
+        let by_service = costs(&*query, request(CostBy::Field(Field::service()))).await;
+        let (service, cost) = &by_service.rows[0];
+        assert_eq!(
+            (service, cost.spans, cost.bytes),
+            (&"builder".into(), 30.0, expected),
+            "{place}"
+        );
+        assert!(cost.disk_bytes > 30_000.0, "{place}: {cost:?}");
+        let by_key = costs(&*query, request(CostBy::Key)).await;
+        let (key, cost) = &by_key.rows[0];
+        assert_eq!((key, cost.spans), (&"command_line".into(), 30.0), "{place}");
+        assert!(
+            (30_000.0..30_500.0).contains(&cost.bytes),
+            "{place}: {cost:?}"
+        );
+        move_now(&node.node).await;
+    }
     node.node.stop().await;
 }
 

@@ -53,9 +53,9 @@ pub struct CostRow {
 pub struct CostAmount {
     /// The spans; for a key those that have it.
     pub kept_spans: u64,
-    /// Their bytes as OTLP, without resources and scopes; for a key the bytes of its attributes.
+    /// Their bytes as OTLP, with each resource and scope once an hour; for a key the bytes of its attributes.
     pub kept_bytes: u64,
-    /// An estimate of their part of the compressed pages, without indexes; 0 while no page has them.
+    /// An estimate of their part of the compressed pages and of the resources, without indexes; 0 while no page has them.
     pub disk_bytes: u64,
     /// Their part of the total, 0 to 1: of `keptBytes` for a field, and of `diskBytes` for keys.
     pub share: f64,

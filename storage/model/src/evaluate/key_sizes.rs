@@ -5,8 +5,8 @@ use hashbrown::HashMap;
 
 use super::fields::Nested;
 use crate::limits::MAX_COST_ROWS;
-use crate::otlp::number;
 use crate::otlp::parts::{RawPair, repeated};
+use crate::otlp::{RawContext, number};
 use crate::series::Cost;
 use crate::varint::varint_len;
 
@@ -100,13 +100,9 @@ impl KeySizes {
         if self.weight(row).is_none() {
             return;
         }
-        for message in messages {
-            if let Some(pair) = RawPair::read(message) {
-                // The tag and the length leave with the attribute too.
-                let bytes = 1 + varint_len(message.len() as u64) + message.len();
-                let key = self.number(pair.key);
-                self.add(row, (key, bytes), disk_per_byte);
-            }
+        for (key, bytes) in messages.filter_map(sized_key) {
+            let key = self.number(key);
+            self.add(row, (key, bytes), disk_per_byte);
         }
     }
 
@@ -121,4 +117,19 @@ impl KeySizes {
         let costs = keys.into_iter().zip(self.slots.iter().map(|it| it.cost));
         costs.filter(|(_, cost)| cost.spans > 0.0)
     }
+}
+
+/// The keys of a resource and a scope, each with the bytes of its attribute.
+pub(super) fn context_keys<'a>(
+    context: &RawContext<'a>,
+) -> impl Iterator<Item = (&'a [u8], usize)> + use<'a> {
+    let of_resource = repeated(context.resource, number::RESOURCE_ATTRIBUTES);
+    let of_scope = repeated(context.scope, number::SCOPE_ATTRIBUTES);
+    of_resource.chain(of_scope).filter_map(sized_key)
+}
+
+/// The key of an attribute, and its bytes. The tag and the length leave with the attribute too.
+fn sized_key(message: &[u8]) -> Option<(&[u8], usize)> {
+    let bytes = 1 + varint_len(message.len() as u64) + message.len();
+    Some((RawPair::read(message)?.key, bytes))
 }

@@ -9,7 +9,7 @@ use super::column::Column;
 use super::fields::{AttributeFields, Intrinsic, Nested, context_value, value_among};
 use super::key_sizes::KeySizes;
 use super::probe::{Message, Probe};
-use super::rows::{RowsError, SpanRows};
+use super::rows::{RowsError, SpanRows, pick};
 use super::trace::{TraceColumns, TraceRows};
 use crate::ids::SpanId;
 use crate::meaning::Meaning;
@@ -130,6 +130,22 @@ impl SpanRows for MessageRows<'_> {
         self.contexts.iter().for_each(|one| fields.add_context(one));
         self.spans.iter().for_each(|one| fields.add_span(one.bytes));
         Ok(fields.finish())
+    }
+
+    fn contexts_of(&mut self, wanted: &[u32]) -> Result<Vec<u32>, RowsError> {
+        Ok(pick(&self.row_contexts, wanted))
+    }
+
+    fn visit_context(
+        &mut self,
+        number: u32,
+        visit: &mut dyn FnMut(&RawContext<'_>),
+    ) -> Result<(), RowsError> {
+        self.contexts
+            .get(number as usize)
+            .into_iter()
+            .for_each(visit);
+        Ok(())
     }
 
     fn add_key_sizes(&mut self, sizes: &mut KeySizes) -> Result<(), RowsError> {

@@ -7,6 +7,7 @@ use super::fields::{SCOPES, id_text, nanos};
 use super::key_sizes::KeySizes;
 use super::probe::Probe;
 use crate::ids::SpanId;
+use crate::otlp::RawContext;
 use crate::query::{Field, Scope, Value};
 
 /// Spans as a table. A source only supplies stored values; their meaning is that of the evaluator.
@@ -105,6 +106,22 @@ pub trait SpanRows {
     /// The bytes that all rows take on disk; `None` unless they are a page.
     fn disk_bytes(&self) -> Option<usize> {
         None
+    }
+
+    /// For some rows, the number of their resource and scope; none if the source lacks these.
+    fn contexts_of(&mut self, wanted: &[u32]) -> Result<Vec<u32>, RowsError> {
+        let _ = wanted;
+        Ok(Vec::new())
+    }
+
+    /// Shows the resource and scope with such a number.
+    fn visit_context(
+        &mut self,
+        number: u32,
+        visit: &mut dyn FnMut(&RawContext<'_>),
+    ) -> Result<(), RowsError> {
+        let _ = (number, visit);
+        Ok(())
     }
 
     /// Adds the attributes of all spans, events and links.

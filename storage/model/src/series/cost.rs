@@ -15,7 +15,7 @@ use crate::search::Receipt;
 pub enum CostBy {
     /// The spans with each value of a field.
     Field(Field),
-    /// The attributes of spans, events and links with each key.
+    /// The attributes with each key, in any scope.
     Key,
 }
 
@@ -97,9 +97,9 @@ impl From<CostRequest> for SeriesRequest {
 pub struct Cost {
     /// The spans; for a key those that have it.
     pub spans: f64,
-    /// The bytes of their messages; for a key those of its attributes.
+    /// The bytes of their messages, and of their resources and scopes; for a key those of its attributes.
     pub bytes: f64,
-    /// An estimate of their part of the compressed pages.
+    /// An estimate of their part of the blocks.
     pub disk_bytes: f64,
 }
 

@@ -229,6 +229,24 @@ impl SpanRows for PageRows<'_, '_> {
         Some(self.reader.head.disk_bytes())
     }
 
+    fn contexts_of(&mut self, wanted: &[u32]) -> Result<Vec<u32>, RowsError> {
+        let numbers = self.reader.row_contexts()?;
+        let number = |row: &u32| numbers.get(*row as usize).copied();
+        let numbers: Option<_> = wanted.iter().map(number).collect();
+        Ok(numbers.ok_or_else(|| corrupt("rows"))?)
+    }
+
+    fn visit_context(
+        &mut self,
+        number: u32,
+        visit: &mut dyn FnMut(&RawContext<'_>),
+    ) -> Result<(), RowsError> {
+        Ok(self.with_contexts(|contexts, hashes| {
+            let hash = hashes.get(number as usize).copied().flatten();
+            contexts.visit(hash.ok_or_else(|| corrupt("contexts"))?, visit)
+        })?)
+    }
+
     fn add_key_sizes(&mut self, sizes: &mut KeySizes) -> Result<(), RowsError> {
         Ok(self.reader.add_key_sizes(sizes)?)
     }

@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 
 use super::SeriesError;
 use super::codec::{Reader, checked, put_number, put_value};
+use super::context_costs::{Charge, ContextCosts, ContextId};
 use super::hits::{Groups, Hits, at};
 use super::keys::value_bytes;
+use crate::evaluate::key_sizes::context_keys;
 use crate::evaluate::{KeySizes, RowsError, SpanRows};
-use crate::limits::{MAX_COST_ROWS, MAX_LABEL_BYTES};
+use crate::ids::UnixNanos;
+use crate::limits::{MAX_COST_CONTEXT_BYTES, MAX_COST_ROWS, MAX_LABEL_BYTES};
+use crate::otlp::RawContext;
 use crate::query::{Field, Value};
 use crate::series::{Cost, CostBy, Costs};
 use crate::varint::put_varint;
@@ -23,10 +27,21 @@ pub(super) struct CostTable {
     by: CostBy,
     rows: BTreeMap<Value, Cost>,
     label_bytes: usize,
+    /// They join the rows and the total last, so that two tables which are merged count each of them once.
+    contexts: ContextCosts,
     /// These three are as in [`Costs`].
     merged: Cost,
     total: Cost,
     spans_without_page: f64,
+}
+
+/// The hits of one page or frame that share a resource and a scope.
+#[derive(Default)]
+struct Users<'v> {
+    count: f64,
+    latest: UnixNanos,
+    /// The sum of their weights for each value of the field.
+    weights: BTreeMap<&'v Value, f64>,
 }
 
 impl CostTable {
@@ -36,6 +51,7 @@ impl CostTable {
             by: field.cloned().map_or(CostBy::Key, CostBy::Field),
             rows: BTreeMap::new(),
             label_bytes: 0,
+            contexts: ContextCosts::default(),
             merged: Cost::default(),
             total: Cost::default(),
             spans_without_page: 0.0,
@@ -51,7 +67,8 @@ impl CostTable {
             self.spans_without_page += sum.spans;
         }
         let CostBy::Field(field) = &self.by else {
-            return self.add_keys(rows, hits);
+            self.add_keys(rows, hits)?;
+            return self.add_contexts(rows, hits, &|_| &Value::Nil);
         };
         let (column, mut groups) = (rows.column_of(field, &hits.rows)?, Groups::new(hits.len()));
         groups.split_by_column(&column);
@@ -64,7 +81,83 @@ impl CostTable {
         for (first, sum) in groups.firsts.iter().zip(sums) {
             self.add_row(column.value(*first as usize), sum);
         }
+        self.add_contexts(rows, hits, &|hit| column.value(hit))
+    }
+
+    /// Charges the resources and scopes of the hits. `value_of` gives the value of the field for the number of a hit.
+    fn add_contexts<'v>(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        hits: &Hits,
+        value_of: &dyn Fn(usize) -> &'v Value,
+    ) -> Result<(), RowsError> {
+        let (starts, is_on_disk) = (rows.starts_of(&hits.rows)?, rows.disk_bytes().is_some());
+        let mut users = BTreeMap::<u32, Users<'_>>::new();
+        let numbers = rows.contexts_of(&hits.rows)?.into_iter().zip(starts);
+        for (hit, ((number, start), weight)) in numbers.zip(&hits.weights).enumerate() {
+            let users = users.entry(number).or_default();
+            users.latest = users.latest.max(UnixNanos(start));
+            users.count += 1.0;
+            *users.weights.entry(value_of(hit)).or_default() += weight;
+        }
+        for (number, users) in users {
+            rows.visit_context(number, &mut |context| {
+                let (bytes, parts) = self.divided(context, &users);
+                let charge = Charge {
+                    parts,
+                    bytes,
+                    is_on_disk,
+                };
+                self.contexts
+                    .add(ContextId::new(context, users.latest), charge);
+            })?;
+            self.bound_contexts();
+        }
         Ok(())
+    }
+
+    /// The bytes of a context, and those of each row. In a sample it stands for as many others as its spans do. A key of it
+    /// also gets these spans.
+    #[allow(clippy::cast_precision_loss)] // far fewer than 2^52 bytes
+    fn divided(&mut self, context: &RawContext<'_>, users: &Users<'_>) -> (f64, Vec<(Value, f64)>) {
+        let spans: f64 = users.weights.values().sum();
+        let weighted = |bytes: usize, weight: f64| bytes as f64 * weight / users.count;
+        let bytes = context.resource.len() + context.scope.len();
+        let mut parts = Vec::new();
+        if self.by == CostBy::Key {
+            for (key, bytes) in context_keys(context) {
+                let key = Value::from(&*String::from_utf8_lossy(key));
+                self.add_row(
+                    &key,
+                    Cost {
+                        spans,
+                        ..Cost::default()
+                    },
+                );
+                parts.push((key, weighted(bytes, spans)));
+            }
+        } else {
+            let weights = users.weights.iter();
+            parts.extend(
+                weights.map(|(value, weight)| ((*value).clone(), weighted(bytes, *weight))),
+            );
+        }
+        (weighted(bytes, spans), parts)
+    }
+
+    fn bound_contexts(&mut self) {
+        if self.contexts.memory_bytes > MAX_COST_CONTEXT_BYTES {
+            self.settle_contexts();
+        }
+    }
+
+    fn settle_contexts(&mut self) {
+        for charge in self.contexts.take() {
+            self.total += charge.cost(charge.bytes);
+            for (value, bytes) in &charge.parts {
+                self.add_row(value, charge.cost(*bytes));
+            }
+        }
     }
 
     fn add_keys(&mut self, rows: &mut dyn SpanRows, hits: &Hits) -> Result<(), RowsError> {
@@ -122,21 +215,24 @@ impl CostTable {
         for (value, cost) in &other.rows {
             self.add_row(value, *cost);
         }
+        self.contexts.merge(&other.contexts);
+        self.bound_contexts();
         self.merged += other.merged;
         self.total += other.total;
         self.spans_without_page += other.spans_without_page;
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.rows.len() * ROW_BYTES + self.label_bytes
+        self.rows.len() * ROW_BYTES + self.label_bytes + self.contexts.memory_bytes
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_cost(out, self.merged);
-        put_cost(out, self.total);
-        put_number(out, self.spans_without_page);
-        put_varint(out, self.rows.len() as u64);
-        for (value, cost) in &self.rows {
+        let costs = self.clone().finish();
+        put_cost(out, costs.merged);
+        put_cost(out, costs.total);
+        put_number(out, costs.spans_without_page);
+        put_varint(out, costs.rows.len() as u64);
+        for (value, cost) in &costs.rows {
             put_value(out, value);
             put_cost(out, *cost);
         }
@@ -154,6 +250,7 @@ impl CostTable {
     }
 
     pub(super) fn finish(mut self) -> Costs {
+        self.settle_contexts();
         Costs {
             rows: self.take_rows(),
             merged: self.merged,

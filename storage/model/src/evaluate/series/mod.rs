@@ -15,6 +15,7 @@
 mod accumulator;
 mod codec;
 mod compare;
+mod context_costs;
 mod cost;
 mod error;
 mod exemplars;
