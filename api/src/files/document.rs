@@ -7,14 +7,26 @@ use bytes::Bytes;
 
 use super::jaeger::JaegerTrace;
 use super::splitter::{NO_JSON, Splitter, Stop};
+use super::zipkin::{ZipkinList, ZipkinSpan};
 use super::{Extent, Found, Loss};
 use crate::limits::{MAX_FILE_NAME_BYTES, MAX_FILE_PIECE_BYTES, MAX_FILE_WRAPPERS};
 use crate::wire::otlp_json::{TranscodeError, to_utf8, transcode_request};
 
-const FOREIGN: &str = "the JSON has none of the fields `resourceSpans` (OTLP), `batches` (Tempo, Grafana) and `data` or `spans` (Jaeger)";
+const FOREIGN: &str = "the JSON has none of the fields `resourceSpans` (OTLP), `batches` (Tempo, Grafana), `data` or `spans` (Jaeger), and `traceId` with `id` (Zipkin)";
+
+/// The fields of the other signals, which a Collector may write into the same file.
+const OTHER_SIGNALS: [&[u8]; 6] = [
+    br#""resourceMetrics""#,
+    br#""resourceLogs""#,
+    br#""resourceProfiles""#,
+    br#""resource_metrics""#,
+    br#""resource_logs""#,
+    br#""resource_profiles""#,
+];
 
 struct Reader<'a> {
     json: Splitter<'a>,
+    zipkin: ZipkinList,
     visit: &'a mut dyn FnMut(Found) -> ControlFlow<()>,
 }
 
@@ -22,8 +34,17 @@ pub(super) fn read_all(
     text: &mut dyn BufRead,
     visit: &mut dyn FnMut(Found) -> ControlFlow<()>,
 ) -> io::Result<()> {
-    let json = Splitter::new(text);
-    match (Reader { json, visit }).documents() {
+    let mut reader = Reader {
+        json: Splitter::new(text),
+        zipkin: ZipkinList::default(),
+        visit,
+    };
+    let read = reader.documents();
+    if !matches!(read, Err(Stop::Enough)) {
+        // Nothing follows, whatever the visitor wants.
+        let _ = reader.end_zipkin_list();
+    }
+    match read {
         Err(Stop::Io(error)) => Err(error),
         _ => Ok(()),
     }
@@ -82,6 +103,11 @@ impl Reader<'_> {
         }
     }
 
+    fn end_zipkin_list(&mut self) -> Result<(), Stop> {
+        let found = self.zipkin.take();
+        found.into_iter().try_for_each(|found| self.emit(found))
+    }
+
     fn lose(&mut self, line: u64, extent: Extent, reason: String) -> Result<(), Stop> {
         self.emit(Found::Loss(Loss {
             line,
@@ -110,12 +136,13 @@ impl Reader<'_> {
         while self.json.has_member(b']', &mut is_first)? {
             is_known &= self.wrapper(depth + 1)?;
         }
+        self.end_zipkin_list()?;
         Ok(is_known)
     }
 
     fn object(&mut self, depth: usize) -> Result<bool, Stop> {
         let (mut is_first, mut is_known, mut jaeger) = (true, false, None::<JaegerTrace>);
-        let line = self.json.line;
+        let (line, mut zipkin) = (self.json.line, ZipkinSpan::default());
         while self.json.has_member(b'}', &mut is_first)? {
             if self.json.peek()? != b'"' {
                 return Err(Stop::Broken(NO_JSON));
@@ -142,8 +169,19 @@ impl Reader<'_> {
                     let trace = jaeger.get_or_insert_default();
                     trace.set_processes(self.json.value(trace.room())?);
                 }
-                _ => drop(self.json.value(0)?),
+                name if ZipkinSpan::has_field(name) => {
+                    zipkin.add(name, self.json.value(zipkin.room())?);
+                }
+                name => {
+                    is_known |= OTHER_SIGNALS.contains(&name);
+                    self.json.value(0)?;
+                }
             }
+        }
+        if !is_known && zipkin.is_span() {
+            let found = self.zipkin.add(line, zipkin);
+            found.into_iter().try_for_each(|found| self.emit(found))?;
+            return Ok(true);
         }
         match jaeger {
             Some(trace) if trace.is_too_large() => self.too_large(line)?,

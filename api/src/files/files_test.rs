@@ -155,15 +155,88 @@ fn a_fault_costs_only_its_value_or_resource() {
     );
 }
 
+/// The lines of metrics and logs made an import fail, and a file that logrotate had emptied was read as UTF-16.
+#[test]
+fn other_signals_and_zeros_of_a_collector_cost_nothing() {
+    let others = "{\"resourceMetrics\":[{}]}\n{\"resourceLogs\":[]}\n{\"dictionary\":{},\"resourceProfiles\":[]}";
+    let expected = json!([resource("a"), resource("b")]);
+    for zeros in [0, 1, 2, 3, 4, 5, 70_000].map(|count| "\0".repeat(count)) {
+        let file = format!("{zeros}{}\n{others}\n{zeros}{}", request("a"), request("b"));
+        assert_eq!(
+            converted(&file),
+            (expected.clone(), vec![]),
+            "{}",
+            zeros.len()
+        );
+        assert_eq!(converted(gzipped(file.as_bytes())).0, expected);
+    }
+    let cut = format!(
+        "{}\0\0{}\n{}",
+        &request("cut")[..40],
+        request("a"),
+        request("b")
+    );
+    let (spans, losses) = converted(cut);
+    assert_eq!((spans, losses.len()), (expected, 1));
+}
+
+fn zipkin_span(id: u8) -> Value {
+    json!({
+        "traceId": TRACE, "id": format!("{id:016x}"), "name": format!("span {id}"), "kind": "SERVER", "debug": true,
+        "timestamp": 1_700_000_000_000_000_u64, "duration": 5, "localEndpoint": {"serviceName": "shop"},
+        "tags": {"data": "[]"},
+    })
+}
+
+/// The name, the service and the number of attributes of each span, and the extents of the losses.
+fn zipkin_outcome(file: impl AsRef<[u8]>) -> (Vec<String>, Vec<Extent>) {
+    let (resources, losses) = converted(file);
+    let mut spans = Vec::new();
+    for resource in resources.as_array().unwrap() {
+        let service = &resource["resource"]["attributes"][0]["value"]["stringValue"];
+        for span in resource["scopeSpans"][0]["spans"].as_array().unwrap() {
+            let attributes = span["attributes"].as_array().unwrap().len();
+            spans.push(format!("{} {service} {attributes}", span["name"]).replace('"', ""));
+        }
+    }
+    (spans, losses.iter().map(|loss| loss.extent).collect())
+}
+
+#[test]
+fn zipkin_has_lists_of_spans_and_of_traces() {
+    let [a, b] = [1, 2].map(zipkin_span);
+    let expected = vec!["span 1 shop 1".to_owned(), "span 2 shop 1".to_owned()];
+    for file in [
+        json!([a, b]).to_string(),
+        format!("{:#}", json!([[a], [], [b]])),
+        format!("[{a}]\n[{b}]"),
+        format!("{a}\n{b}"),
+    ] {
+        assert_eq!(zipkin_outcome(&file), (expected.clone(), vec![]), "{file}");
+    }
+    let part = json!({"traceId": TRACE, "id": a["id"], "tags": {"late": "1"}});
+    assert_eq!(
+        zipkin_outcome(json!([part, a]).to_string()).0,
+        ["span 1 shop 2"]
+    );
+}
+
+#[test]
+fn a_fault_of_zipkin_costs_only_its_value_or_span() {
+    let [a, mut b, c] = [1, 2, 3].map(zipkin_span);
+    b["duration"] = json!([]);
+    let invalid = c.to_string().replace(":5,", ":five,");
+    let (spans, extents) = zipkin_outcome(format!("[{a},{invalid},{b},{{\"cut"));
+    assert_eq!(spans, ["span 1 shop 1", "span 2 shop 1"]);
+    assert_eq!(extents, [Extent::Span, Extent::Text, Extent::Values(1)]);
+}
+
 #[test]
 fn other_files_are_named() {
     let deep = "[".repeat(100_000);
     for (file, reason) in [
-        (
-            r#"[{"traceId":"1","id":"2","name":"zipkin"}]"#,
-            "none of the fields",
-        ),
-        (r#"{"resourceLogs":[]}"#, "none of the fields"),
+        (r#"[{"traceId":"1","name":"found"}]"#, "none of the fields"),
+        (r#"[{"traceId":"1","id":"2","binaryAnnotations":[]}]"#, "v1"),
         (r#"{"batches":{}}"#, "none of the fields"),
         ("<html>\n</html>", "no valid JSON"),
         (&deep, "breaks off"),
@@ -174,6 +247,11 @@ fn other_files_are_named() {
     }
     let error = |file: &[u8]| read(file, &mut |_| ControlFlow::Continue(())).unwrap_err();
     assert!(error(b"PAR1").to_string().contains("--format otlp"));
+    assert!(
+        error(b"\0\0\x01\x07\n\x84")
+            .to_string()
+            .contains("`format: proto`")
+    );
     let packed = gzipped(request("a").as_bytes());
     assert_eq!(
         error(&packed[..packed.len() - 20]).kind(),

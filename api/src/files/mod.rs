@@ -1,13 +1,15 @@
-//! Files of traces: reads those that OTLP's exporters, Tempo, Grafana, Jaeger and Spandrel write, and writes OTLP's lines.
+//! Files of traces: reads those that OTLP's exporters, Tempo, Grafana, Jaeger, Zipkin and Spandrel write, and writes OTLP's lines.
 //!
 //! A file is read as a stream. `text` undoes gzip and UTF-16, `splitter` finds the bounds of JSON values, and `document`
-//! recognises the forms by their fields. Only the spans of one resource, or one trace of Jaeger, are in memory at a time.
+//! recognises the forms by their fields. Only the spans of one resource, one trace of Jaeger, or a stretch of Zipkin's list
+//! are in memory at a time.
 //! A fault costs as little as possible, and is reported as a [`Loss`].
 
 mod document;
 mod jaeger;
 mod splitter;
 mod text;
+mod zipkin;
 
 #[cfg(test)]
 mod files_test;

@@ -26,7 +26,7 @@ pub(super) struct Splitter<'a> {
     stream: &'a mut dyn BufRead,
     /// The number of the current line, from 1.
     pub(super) line: u64,
-    /// The last byte that was consumed ends a line.
+    /// The last byte that was consumed ends a line, or is zero: a writer goes on after zeros as it does in a new line.
     is_line_start: bool,
 }
 
@@ -50,6 +50,9 @@ enum Step {
 impl Walk {
     /// Notices a line that was cut off by a crash at the next line, so that this one is not lost too.
     fn step(&mut self, byte: u8) -> Step {
+        if byte == 0 {
+            return Step::Broken;
+        }
         if self.is_in_string {
             let is_escaped = std::mem::take(&mut self.is_escaped);
             match byte {
@@ -102,8 +105,8 @@ impl<'a> Splitter<'a> {
                     next = Some(byte);
                     break;
                 }
-                self.is_line_start = byte == b'\n';
-                self.line += u64::from(self.is_line_start);
+                self.is_line_start = matches!(byte, b'\n' | 0);
+                self.line += u64::from(byte == b'\n');
                 used += 1;
             }
             self.stream.consume(used);
@@ -113,9 +116,10 @@ impl<'a> Splitter<'a> {
         }
     }
 
-    /// The first byte of the next document. Joined files have byte order marks between their documents.
+    /// The first byte of the next document. Joined files have byte order marks between their documents. Zeros stand
+    /// where a file was emptied under its writer, as by logrotate's `copytruncate`, and where a crash has lost text.
     pub(super) fn next_document(&mut self) -> io::Result<Option<u8>> {
-        self.skip(|byte, _| byte.is_ascii_whitespace() || matches!(byte, 0xef | 0xbb | 0xbf))
+        self.skip(|byte, _| byte.is_ascii_whitespace() || matches!(byte, 0 | 0xef | 0xbb | 0xbf))
     }
 
     /// Goes to the next line that begins an object. Returns false at the end of the stream.

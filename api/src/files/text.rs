@@ -23,6 +23,8 @@ const OTHER_FORMATS: [(&[u8], &str); 5] = [
     (b"\0\0\xfe\xff", "it is UTF-32; save it as UTF-8"),
 ];
 
+const FRAMED: &str = "it has messages with their lengths, as a Collector writes them with `format: proto` or `compression`; let it write plain JSON";
+
 /// The text of a file. It may still have a byte order mark and invalid characters.
 pub(super) fn decoded(file: Stream<'_>) -> io::Result<impl BufRead + '_> {
     let (mut start, mut stream) = peeked(file)?;
@@ -33,18 +35,25 @@ pub(super) fn decoded(file: Stream<'_>) -> io::Result<impl BufRead + '_> {
     if let Some((_, advice)) = others.find(|(magic, _)| start.starts_with(magic)) {
         return Err(io::Error::new(ErrorKind::InvalidData, *advice));
     }
-    let stream = match start.get(..2) {
-        Some([0xff, 0xfe] | [_, 0]) => Utf16::boxed(stream, u16::from_le_bytes),
-        Some([0xfe, 0xff] | [0, _]) => Utf16::boxed(stream, u16::from_be_bytes),
+    // Zeros in other places than those of UTF-16 only precede the text.
+    let stream = match start.as_slice() {
+        [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => Utf16::boxed(stream, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255, 0, ..] => {
+            Utf16::boxed(stream, u16::from_be_bytes)
+        }
+        // A length, and then the first field of OTLP or the magic number of zstd.
+        [0, a, b, c, b'\n' | 0x28, ..] if !matches!([a, b, c], [0, 0, 0 | b'{']) => {
+            return Err(io::Error::new(ErrorKind::InvalidData, FRAMED));
+        }
         _ => stream,
     };
     Ok(BufReader::with_capacity(GROWTH_STEP_BYTES, stream))
 }
 
-/// The first four bytes, and the whole stream.
+/// The first five bytes, and the whole stream.
 fn peeked(mut stream: Stream<'_>) -> io::Result<(Vec<u8>, Stream<'_>)> {
     let mut start = Vec::new();
-    stream.by_ref().take(4).read_to_end(&mut start)?;
+    stream.by_ref().take(5).read_to_end(&mut start)?;
     Ok((start.clone(), Box::new(Cursor::new(start).chain(stream))))
 }
 

@@ -113,3 +113,32 @@ fn spans_that_the_cluster_has_are_not_stored_again() {
     );
     site.export("traces", TIMES, 4);
 }
+
+/// A colleague's download of last month was refused, and after an import nothing seemed to have happened.
+#[test]
+fn the_commands_that_an_import_prints_find_the_traces_of_zipkin() {
+    let site = Site::start(&[]);
+    site.apply_policy(ONLY_ERRORS);
+    site.run("tenant create shop");
+    let ids = [1, 2].map(|number| format!("{number:032x}"));
+    let micros = [1_600_000_000_900_000_u64, 1_600_500_000_900_000];
+    let trace = |at: usize| json!([{"traceId": ids[at], "id": "7", "name": "pay", "timestamp": micros[at]}]);
+    std::fs::write(
+        site.path("zipkin.json"),
+        json!([trace(0), trace(1)]).to_string(),
+    )
+    .unwrap();
+    let (printed, notes) = succeeds(&mut site.command("import zipkin.json --tenant shop"));
+    assert_eq!(printed, "imported 2 traces with 2 spans");
+    let commands = notes
+        .lines()
+        .filter_map(|line| Some(line.split_once(": spandrel ")?.1));
+    let [search, show] = Vec::from_iter(commands)[..] else {
+        panic!("{notes}");
+    };
+    assert!(site.run(show).contains("pay"));
+    let range = search.strip_prefix("query search ").unwrap();
+    assert_eq!(site.export("out", range, 2), totals(2, 2));
+    let found = site.run(&format!("{search} --json"));
+    assert!(ids.iter().all(|id| found.contains(id)), "{found}");
+}

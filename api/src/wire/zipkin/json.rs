@@ -11,6 +11,23 @@ use serde_json::value::RawValue;
 /// The value of a field; `None` if it is absent or null.
 pub(super) type Given<'a> = Option<&'a RawValue>;
 
+/// The names of the fields of [`Span`].
+pub(crate) const SPAN_FIELDS: [&str; 13] = [
+    "traceId",
+    "id",
+    "parentId",
+    "name",
+    "kind",
+    "timestamp",
+    "duration",
+    "localEndpoint",
+    "remoteEndpoint",
+    "annotations",
+    "tags",
+    "shared",
+    "binaryAnnotations",
+];
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Span<'a> {

@@ -14,6 +14,7 @@ mod write;
 #[cfg(test)]
 mod zipkin_test;
 
+pub(crate) use self::json::SPAN_FIELDS;
 use self::json::{Span, each_element};
 pub(crate) use self::lone_parts::LoneParts;
 use self::write::Request;

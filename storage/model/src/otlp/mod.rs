@@ -51,6 +51,7 @@ pub use scan::{Scanned, scan_request};
 pub use scoped::{span_start, visit_context_scopes, visit_span_scopes};
 pub use text::with_valid_text;
 pub use threshold::with_sampling_threshold;
+pub use times::in_nanos;
 pub use value::RawValue;
 pub(crate) use value::Value;
 pub use visit::{

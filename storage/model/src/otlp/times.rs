@@ -25,7 +25,9 @@ pub(super) fn are_likely(header: &SpanHeader) -> bool {
     is_likely(header.start) && is_likely(header.end)
 }
 
-fn in_nanos(time: u64) -> Option<u64> {
+/// A time as nodes store it, in whichever unit it was sent; `None` if they replace it.
+#[must_use]
+pub fn in_nanos(time: u64) -> Option<u64> {
     let likely = |unit: &u64| {
         time.checked_mul(*unit)
             .filter(|nanos| is_likely(UnixNanos(*nanos)))

@@ -4,6 +4,7 @@ mod files;
 mod known;
 mod report;
 mod sender;
+mod whereabouts;
 
 use std::path::PathBuf;
 
@@ -19,12 +20,13 @@ use super::limits::{IMPORT_PATIENCE, QUEUED_PIECES};
 use super::retry::Retries;
 use crate::cli::{ClientArgs, Secret};
 use crate::commands::connect;
+use crate::output::remark;
 use crate::user_path::user_path;
 
 /// `spandrel import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// JSON of OTLP, Tempo, Grafana or Jaeger, also gzipped; a directory with such files; or - for standard input
+    /// JSON of OTLP, Tempo, Grafana, Jaeger or Zipkin, also gzipped; a directory with such files; or - for standard input
     #[arg(required = true, value_name = "FILE", value_parser = user_path())]
     pub files: Vec<PathBuf>,
     /// Address of OTLP/gRPC [default: the host of --addr, with the port that the node names]
@@ -66,6 +68,8 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     }
     reader.await?;
     totals.answer(&args.client, &format!("imported {totals}\n"))?;
+    let notes = sender.whereabouts.notes(args.client.tenant.as_deref());
+    remark("note", &notes);
     report.outcome(totals)
 }
 

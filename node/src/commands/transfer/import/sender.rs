@@ -9,12 +9,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use spandrel_api::client::{Client, ClientError};
 use spandrel_api::dto::Decision;
+use spandrel_api::time::now;
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{RawSpan, TracesDataWriter, visit_spans};
 use tokio::time::Instant;
 
 use super::known::KnownSpans;
 use super::report::Report;
+use super::whereabouts::Whereabouts;
 use crate::commands::transfer::limits::{
     FIRST_PAUSE, PROMOTION_DELAY, PROMOTIONS_AT_ONCE, UNKNOWN_TRACE_TRIES, UNPROMOTED_TRACES,
 };
@@ -33,6 +35,7 @@ pub(super) struct Sender {
     accepted_spans: u64,
     /// The size in bytes of the smallest request that was too large for the node or a proxy.
     too_large: usize,
+    pub(super) whereabouts: Whereabouts,
 }
 
 impl Sender {
@@ -47,6 +50,7 @@ impl Sender {
             known: KnownSpans::default(),
             accepted_spans: 0,
             too_large: usize::MAX,
+            whereabouts: Whereabouts::default(),
         }
     }
 
@@ -64,6 +68,13 @@ impl Sender {
 
     /// Sends a request, in smaller ones if the node demands that.
     pub(super) async fn send(&mut self, request: Bytes, report: &mut Report) -> anyhow::Result<()> {
+        let sent_at = now();
+        visit_spans(&request, &mut |_, span| {
+            let span = RawSpan::read(span);
+            if trace_id(span.trace_id).is_some() {
+                self.whereabouts.add(&span, sent_at);
+            }
+        })?;
         let traces = trace_ids(&request)?.into_iter().flatten().collect();
         self.known
             .look_up(&self.queries, &self.retries, traces)
@@ -134,6 +145,7 @@ impl Sender {
         while let Some((id, is_accepted, result)) = promotions.next().await {
             match result {
                 Ok(decision) => {
+                    self.whereabouts.example.get_or_insert(id);
                     match (self.promoted.insert(id), decision.probability) {
                         (true, ..=0.0) => report.linked_traces += 1,
                         (true, ..1.0) => report.sampled_traces += 1,
