@@ -11,7 +11,7 @@ use spandrel_model::search::SearchFilter;
 
 use crate::input::conditions::{Bound, Condition, Conditions};
 use crate::input::parameters::Parameters;
-use crate::input::query::{check_text, in_range};
+use crate::input::query::check_text;
 use crate::input::tag::property;
 use crate::input::time::parse_instant;
 use crate::limits::{
@@ -36,7 +36,9 @@ pub(crate) struct Version {
     end: Spellings,
     lookback: Spellings,
     limit: Spellings,
-    pub(crate) time: TimeForm,
+    /// Conditions that Jaeger applies and a node does not. To ignore them would find the wrong traces.
+    unsupported: Spellings,
+    time: TimeForm,
 }
 
 /// The parameters of `/api/traces`.
@@ -51,6 +53,7 @@ pub(crate) const V1: Version = Version {
     end: &["end"],
     lookback: &["lookback"],
     limit: &["limit"],
+    unsupported: &[],
     time: TimeForm::Micros,
 };
 
@@ -70,12 +73,13 @@ pub(crate) const V3: Version = Version {
         "query.search_depth",
         "query.num_traces",
     ],
+    unsupported: &["query.filter"],
     time: TimeForm::Rfc3339,
 };
 
 /// The way in which a version writes times.
 #[derive(Clone, Copy)]
-pub(crate) enum TimeForm {
+enum TimeForm {
     Micros,
     Rfc3339,
 }
@@ -87,17 +91,14 @@ pub(crate) struct Given {
 }
 
 impl Given {
-    /// Takes a parameter that may occur once. Forms send empty values for the fields that were not filled in.
+    /// Takes the first value of a parameter, as Jaeger does. Forms send empty values for the fields that were not filled in.
     pub(crate) fn take(
         parameters: &mut Parameters,
         spellings: Spellings,
     ) -> Result<Option<Self>, PortError> {
-        let mut all = Self::take_all(parameters, spellings);
-        match (all.pop(), all.is_empty()) {
-            (Some(given), false) => Err(given.wrong("is given more than once")),
-            (Some(given), true) => check_text(given.name, &given.text).map(|()| Some(given)),
-            (None, _) => Ok(None),
-        }
+        let first = Self::take_all(parameters, spellings).into_iter().next();
+        let checked = |given: Self| check_text(given.name, &given.text).map(|()| given);
+        first.map(checked).transpose()
     }
 
     fn take_all(parameters: &mut Parameters, spellings: Spellings) -> Vec<Self> {
@@ -112,7 +113,7 @@ impl Given {
         PortError::invalid(self.name, format!("`{}` {fault}", self.name))
     }
 
-    pub(crate) fn time(&self, form: TimeForm) -> Result<UnixNanos, PortError> {
+    fn time(&self, form: TimeForm) -> Result<UnixNanos, PortError> {
         match form {
             TimeForm::Micros => {
                 let nanos = self
@@ -152,6 +153,8 @@ impl Given {
 pub(crate) struct JaegerSearch {
     pub(crate) filter: SearchFilter,
     pub(crate) limit: usize,
+    /// The request has asked for more than that.
+    pub(crate) is_limit_cut: bool,
 }
 
 impl JaegerSearch {
@@ -160,6 +163,9 @@ impl JaegerSearch {
         version: &Version,
         now: UnixNanos,
     ) -> Result<Self, PortError> {
+        if let Some(given) = Given::take_all(parameters, version.unsupported).first() {
+            return Err(given.wrong("is not supported: use the parameters for the service, the operation and attributes"));
+        }
         let service = Given::take(parameters, version.service)?;
         let operation = Given::take(parameters, version.operation)?;
         let mut list = Vec::from_iter(service.map(|given| Condition::Service(given.text)));
@@ -171,6 +177,7 @@ impl JaegerSearch {
             ..Conditions::default()
         };
         let (from, to) = range(parameters, version, now)?;
+        let limit = limit(parameters, version)?;
         Ok(Self {
             filter: SearchFilter {
                 query: conditions.into_search()?,
@@ -179,7 +186,8 @@ impl JaegerSearch {
                 // Jaeger compares the starts of spans, which may lie long after that of their trace.
                 overlaps: true,
             },
-            limit: limit(parameters, version)?,
+            limit: limit.min(MAX_JAEGER_TRACES),
+            is_limit_cut: limit > MAX_JAEGER_TRACES,
         })
     }
 }
@@ -263,11 +271,15 @@ fn range(
         Given::take(parameters, version.start)?,
         Given::take(parameters, version.end)?,
     );
-    let lookback = Given::take(parameters, version.lookback)?;
+    let lookback = Given::take_all(parameters, version.lookback)
+        .into_iter()
+        .next();
     let end = end.map(|end| end.time(version.time)).transpose()?;
     let to = end.map_or(now.plus(MAX_TIME_AHEAD_NANOS), |end| end.plus(1));
     let Some(start) = start else {
-        let length = lookback.map_or(Ok(DEFAULT_JAEGER_LOOKBACK_NANOS), |given| given.period())?;
+        // Jaeger ignores `lookback`, so its clients also send values that are no period.
+        let length = lookback.and_then(|given| given.period().ok());
+        let length = length.unwrap_or(DEFAULT_JAEGER_LOOKBACK_NANOS);
         return Ok((end.unwrap_or(now).minus(length).min(to.minus(1)), to));
     };
     // Beside a start, `lookback` is the choice in the form of Jaeger UI that led to it, such as `custom`.
@@ -283,9 +295,8 @@ fn limit(parameters: &mut Parameters, version: &Version) -> Result<usize, PortEr
     else {
         return Ok(DEFAULT_JAEGER_TRACES);
     };
-    let limit = given.text.parse().map_err(|_| given.wrong("is no count"))?;
-    let limit = in_range(given.name, limit, MAX_JAEGER_TRACES as u64)?;
-    Ok(usize::try_from(limit).unwrap_or(MAX_JAEGER_TRACES))
+    let limit = given.text.parse().ok().filter(|limit| *limit > 0);
+    limit.ok_or_else(|| given.wrong("is no count"))
 }
 
 #[cfg(test)]
@@ -296,8 +307,7 @@ mod tests {
 
     fn read(query: &str, version: &Version) -> Result<JaegerSearch, PortError> {
         let mut parameters = Parameters::parse(Some(query))?;
-        let search = JaegerSearch::from_parameters(&mut parameters, version, NOW)?;
-        parameters.finish().map(|()| search)
+        JaegerSearch::from_parameters(&mut parameters, version, NOW)
     }
 
     #[test]
@@ -333,6 +343,20 @@ mod tests {
     }
 
     #[test]
+    fn values_that_jaeger_ignores_change_nothing() {
+        let plain = read("service=a", &V1).unwrap().filter;
+        for more in [
+            "uiEmbed=v0",
+            "lookback=custom",
+            "lookback=3600",
+            "service=b",
+        ] {
+            let search = read(&format!("service=a&{more}"), &V1).unwrap();
+            assert_eq!(search.filter, plain, "{more}");
+        }
+    }
+
+    #[test]
     fn a_refusal_names_its_parameter() {
         let many = "tag=a:b&".repeat(MAX_CONDITIONS + 1);
         for (query, version, field) in [
@@ -340,13 +364,10 @@ mod tests {
             ("minDuration=2s&maxDuration=1s", &V1, "minDuration"),
             ("start=2&end=1", &V1, "start"),
             ("end=1700000000000000000", &V1, "end"),
-            ("lookback=custom", &V1, "lookback"),
-            ("limit=1501", &V1, "limit"),
+            ("limit=all", &V1, "limit"),
             ("tag=error", &V1, "tag"),
             (&many, &V1, "tag"),
             (r#"tags={"a":[]}"#, &V1, "tags"),
-            ("service=a&service=b", &V1, "service"),
-            ("service=a", &V3, "service"),
             ("query.startTimeMin=1700000000", &V3, "query.startTimeMin"),
             ("query.filter={}", &V3, "query.filter"),
         ] {

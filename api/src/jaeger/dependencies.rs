@@ -11,6 +11,7 @@ use spandrel_model::services::{MapAnswer, MapEdge, NodeType};
 use super::answer::{Lacks, V1Error, envelope};
 use super::question::Question;
 use crate::analysis::services;
+use crate::input::jaeger::{Given, Spellings};
 use crate::input::parameters::Parameters;
 use crate::input::query::RangeInput;
 use crate::input::services::MapInput;
@@ -42,11 +43,10 @@ pub(super) async fn dependencies(question: Question<V1Error>) -> Result<Response
 }
 
 fn input(mut parameters: Parameters) -> Result<MapInput, PortError> {
-    let to = nanos(&mut parameters, "endTs")?.map(UnixNanos);
-    let last = nanos(&mut parameters, "lookback")?;
+    let to = nanos(&mut parameters, &["endTs"])?.map(UnixNanos);
+    let last = nanos(&mut parameters, &["lookback"])?;
     let last = last.or(Some(DEFAULT_DEPENDENCIES_LOOKBACK_MS * NANOS_PER_MS));
-    let service = parameters.one("service")?;
-    parameters.finish()?;
+    let service = Given::take(&mut parameters, &["service"])?.map(|given| given.text);
     Ok(MapInput {
         range: RangeInput {
             last,
@@ -59,14 +59,13 @@ fn input(mut parameters: Parameters) -> Result<MapInput, PortError> {
 }
 
 /// Reads a parameter in milliseconds. One in microseconds, the unit of Jaeger's other routes, is usually too great.
-fn nanos(parameters: &mut Parameters, name: &str) -> Result<Option<u64>, PortError> {
-    let wrong = || PortError::invalid(name, format!("`{name}` must be in milliseconds, above 0"));
-    let nanos = |text: String| {
-        let ms = text.parse::<u64>().ok().filter(|ms| *ms > 0);
+fn nanos(parameters: &mut Parameters, name: Spellings) -> Result<Option<u64>, PortError> {
+    let nanos = |given: Given| {
+        let ms = given.text.parse::<u64>().ok().filter(|ms| *ms > 0);
         ms.and_then(|ms| ms.checked_mul(NANOS_PER_MS))
-            .ok_or_else(wrong)
+            .ok_or_else(|| given.wrong("must be in milliseconds, above 0"))
     };
-    parameters.one(name)?.map(nanos).transpose()
+    Given::take(parameters, name)?.map(nanos).transpose()
 }
 
 /// Jaeger's nodes have no types, so edges between the same names become one.

@@ -41,7 +41,7 @@ pub(crate) fn router(ports: &Arc<Ports>, slots: AnalysisSlots, guard: &Guard) ->
         .with_state(Jaeger { ports, slots })
 }
 
-/// The routes of the query API. They refuse unknown parameters.
+/// The routes of the query API. They ignore unknown parameters, as Jaeger does.
 pub(crate) fn routes() -> Routes<Jaeger> {
     let routes = [
         ("/jaeger/api/services", get(names::services_v1)),

@@ -82,8 +82,7 @@ fn kind(given: &Given) -> Result<SpanKind, PortError> {
 }
 
 async fn list<E>(question: Question<E>, kind: NamesKind) -> Result<(Vec<Name>, Lacks), PortError> {
-    let (source, parameters) = (question.source, question.parameters);
-    parameters.finish()?;
+    let source = question.source;
     let input = NamesInput {
         range: RangeInput {
             from: Some(UnixNanos(0)),

@@ -37,9 +37,7 @@ impl<E: From<ApiError> + IntoResponse> FromRequestParts<Jaeger> for Question<E> 
 
     async fn from_request_parts(request: &mut Parts, jaeger: &Jaeger) -> Result<Self, E> {
         let tenant = tenant::from_headers(jaeger.ports.ingest.as_ref(), &request.headers)?;
-        let mut parameters = Parameters::parse(request.uri.query()).map_err(ApiError::from)?;
-        // Links of Jaeger UI have it. It changes only the white space in Jaeger, and nothing here.
-        parameters.many("prettyPrint");
+        let parameters = Parameters::parse(request.uri.query()).map_err(ApiError::from)?;
         Ok(Self {
             source: Source {
                 query: Arc::clone(&jaeger.ports.query),
@@ -102,6 +100,13 @@ impl Source {
         lacks.refuse_if(traces.is_empty(), "trace")?;
         if receipt.may_lack_drops {
             lacks.add(None, MAY_LACK_DROPS.to_owned());
+        }
+        if search.is_limit_cut {
+            let most = search.limit;
+            lacks.add(
+                None,
+                format!("the limit is cut to {most} traces: if there are more, narrow the search"),
+            );
         }
         Ok((traces, lacks))
     }

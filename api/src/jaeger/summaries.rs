@@ -8,7 +8,6 @@ use spandrel_model::search::FoundTrace;
 use super::answer::{V3Error, listed};
 use super::question::{Question, Source};
 use super::skeleton::Skeleton;
-use super::traces::check_raw;
 use crate::analysis::budget::Budget;
 use crate::analysis::read::{LookupError, lookup, what_lacks};
 use crate::input::jaeger::{JaegerSearch, V3};
@@ -39,12 +38,7 @@ struct Service {
 }
 
 pub(super) async fn summaries(mut question: Question<V3Error>) -> Result<Response, V3Error> {
-    check_raw(
-        &mut question.parameters,
-        ["query.rawTraces", "query.raw_traces"],
-    )?;
     let search = JaegerSearch::from_parameters(&mut question.parameters, &V3, now())?;
-    question.parameters.finish()?;
     let (source, budget) = (&question.source, Budget::new(JAEGER_SUMMARIES_TIMEOUT_MS));
     let (found, mut lacks) = source.find(search, budget).await?;
     let ids: Vec<_> = found.iter().map(|trace| trace.trace_id).collect();

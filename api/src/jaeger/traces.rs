@@ -9,7 +9,7 @@ use super::answer::{Lacks, V1Error, V3Error, none_found};
 use super::question::Question;
 use super::stream::{Form, TraceStream};
 use crate::analysis::budget::Budget;
-use crate::input::jaeger::{Given, JaegerSearch, Spellings, V1, V3, Version};
+use crate::input::jaeger::{Given, JaegerSearch, V1, V3, Version};
 use crate::input::parameters::Parameters;
 use crate::input::time::now;
 use crate::input::trace_id::parse_id;
@@ -26,9 +26,8 @@ pub(super) async fn trace_v1(
 
 pub(super) async fn trace_v3(
     Path(id): Path<String>,
-    mut question: Question<V3Error>,
+    question: Question<V3Error>,
 ) -> Result<Response, V3Error> {
-    check_raw(&mut question.parameters, ["rawTraces", "raw_traces"])?;
     Ok(by_ids(question, Form::V3, &[id])?.respond(false).await?)
 }
 
@@ -42,47 +41,19 @@ pub(super) async fn search_v1(mut question: Question<V1Error>) -> Result<Respons
     Ok(by_ids(question, form, &ids)?.respond(true).await?)
 }
 
-pub(super) async fn search_v3(mut question: Question<V3Error>) -> Result<Response, V3Error> {
-    check_raw(
-        &mut question.parameters,
-        ["query.rawTraces", "query.raw_traces"],
-    )?;
+pub(super) async fn search_v3(question: Question<V3Error>) -> Result<Response, V3Error> {
     Ok(search(question, Form::V3, &V3).await?)
 }
 
 fn form_v1(parameters: &mut Parameters) -> Result<Form, PortError> {
-    let is_raw = parameters.flag("raw")?.unwrap_or(false);
+    // These are the spellings that Go takes for true.
+    let is_true = |given: Given| ["1", "t", "true"].contains(&&*given.text.to_ascii_lowercase());
+    let is_raw = Given::take(parameters, &["raw"])?.is_some_and(is_true);
     Ok(Form::V1 { is_raw })
 }
 
-/// Accepts the flag of v3 for spans as they are stored, which they always are.
-pub(super) fn check_raw(
-    parameters: &mut Parameters,
-    spellings: [&str; 2],
-) -> Result<(), PortError> {
-    spellings
-        .into_iter()
-        .try_for_each(|name| parameters.flag(name).map(drop))
-}
-
-fn by_ids<E>(
-    mut question: Question<E>,
-    form: Form,
-    ids: &[String],
-) -> Result<TraceStream, PortError> {
-    let (hints, time): ([Spellings; 2], _) = match form {
-        Form::V1 { .. } => ([&["start"], &["end"]], V1.time),
-        Form::V3 => (
-            [&["startTime", "start_time"], &["endTime", "end_time"]],
-            V3.time,
-        ),
-    };
-    // The times help some of Jaeger's stores to find a trace. Here the id is enough.
-    for spellings in hints {
-        let hint = Given::take(&mut question.parameters, spellings)?;
-        hint.map(|hint| hint.time(time)).transpose()?;
-    }
-    question.parameters.finish()?;
+/// The times that clients add help some of Jaeger's stores to find a trace. Here the id is enough.
+fn by_ids<E>(question: Question<E>, form: Form, ids: &[String]) -> Result<TraceStream, PortError> {
     let ids: Result<Vec<TraceId>, _> = ids.iter().map(|id| parse_id(id)).collect();
     let budget = Budget::new(JAEGER_TIMEOUT_MS);
     Ok(TraceStream::new(
@@ -100,7 +71,6 @@ async fn search<E>(
     version: &Version,
 ) -> Result<Response, ApiError> {
     let search = JaegerSearch::from_parameters(&mut question.parameters, version, now())?;
-    question.parameters.finish()?;
     let budget = Budget::new(JAEGER_TIMEOUT_MS);
     let (found, lacks) = question.source.find(search, budget).await?;
     if found.is_empty() && form == Form::V3 {

@@ -380,7 +380,7 @@ async fn jaeger_gets_bare_names_in_its_envelope() {
     assert_eq!(node.get(&path).await.json(), expected);
     let asked = node.fake.counts.map_request.lock().take().unwrap();
     assert_eq!((asked.from, asked.to), (at(START - 60), at(START)));
-    for query in ["endTs=1699999200000000", "lookback=1h", "lookback=0", "x=1"] {
+    for query in ["endTs=1699999200000000", "lookback=1h", "lookback=0"] {
         let refused = node.get(&format!("{DEPENDENCIES}?{query}")).await;
         assert_eq!(refused.status, 400, "{query}");
         assert_eq!(refused.json()["errors"][0]["code"], 400, "{query}");

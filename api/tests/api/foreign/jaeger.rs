@@ -11,7 +11,9 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span, Status, TracesD
 use prost::Message;
 use serde_json::{Value, json};
 use spandrel_api::files::{self, Found};
-use spandrel_api::limits::{JAEGER_HELD_TRACE_BYTES, MAX_JAEGER_PROCESSES_BYTES};
+use spandrel_api::limits::{
+    JAEGER_HELD_TRACE_BYTES, MAX_JAEGER_PROCESSES_BYTES, MAX_JAEGER_TRACES,
+};
 use spandrel_model::ids::TraceId;
 use spandrel_model::tenancy::AccessMode;
 use spandrel_test_spans::{encoded, int, of_resource, of_service, pair, text};
@@ -396,36 +398,66 @@ async fn a_partial_answer_says_so() {
     assert!(send(broken, "").await.is_err());
 }
 
+/// Jaeger UI passes parameters of its own page on, such as `uiEmbed` within Kiali, and every such request was refused.
+#[tokio::test]
+async fn every_route_ignores_unknown_parameters() {
+    let node = Node::start(Fake::default()).await;
+    let routes = spandrel_api::native_rights().into_iter();
+    for route in routes.filter_map(|(path, _)| path.strip_prefix("/jaeger/api/")) {
+        let path = route.replace("{trace_id}", KEPT).replace("{service}", "a");
+        let path = format!("{path}?service=a&endTs=1700000000000");
+        let plain = get(&node, &path).await;
+        assert_ne!(plain.0, 400, "{path}");
+        let embedded = get(&node, &format!("{path}&uiEmbed=v0&lookback=&raw=")).await;
+        assert_eq!(embedded, plain, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_large_limit_is_cut_with_a_warning() {
+    let traces = (0..MAX_JAEGER_TRACES + 1).map(|number| u16::try_from(number).unwrap());
+    let traces = traces.map(|number| stored(number.into(), number.into(), 1));
+    let stock = Some(Stock::new(traces.collect()));
+    let node = Node::start(Fake {
+        stock,
+        ..Fake::default()
+    })
+    .await;
+    let warning = format!("the limit is cut to {MAX_JAEGER_TRACES} traces");
+    let (_, answer) = get(&node, "traces?limit=100000&start=1").await;
+    assert_eq!(answer["data"].as_array().unwrap().len(), MAX_JAEGER_TRACES);
+    assert!(
+        answer["errors"][0]["msg"]
+            .as_str()
+            .unwrap()
+            .starts_with(&warning)
+    );
+    let node = node_with(web([vec![charge()]])).await;
+    let path = "v3/trace-summaries?query.searchDepth=2000&query.startTimeMin=2020-01-01T00:00:00Z";
+    let (_, answer) = get(&node, path).await;
+    assert!(
+        answer["warnings"][0]
+            .as_str()
+            .unwrap()
+            .starts_with(&warning)
+    );
+}
+
 #[tokio::test]
 async fn errors_have_the_form_of_their_version() {
     let node = Node::start(Fake::default()).await;
-    let routes = spandrel_api::native_rights().into_iter();
-    let routes = routes.filter_map(|(path, _)| path.strip_prefix("/jaeger/api/"));
-    let unknown = routes.map(|route| {
-        let path = route.replace("{trace_id}", KEPT).replace("{service}", "a");
-        let service = if route.ends_with("operations") && !route.contains('{') {
-            "service=a&"
-        } else {
-            ""
-        };
-        (
-            format!("{path}?{service}colour=red"),
-            400,
-            "`colour` is not known",
-        )
-    });
-    for (path, status, says) in unknown.chain([
+    for (path, status, says) in [
         (format!("traces/{GONE}"), 404, "dropped"),
         (format!("traces/{BROKEN}"), 500, "disk"),
         ("v3/traces/7".to_owned(), 404, "no such trace"),
-        ("traces?traceID=1&service=a".to_owned(), 400, "`service`"),
+        ("traces?limit=many".to_owned(), 400, "`limit`"),
         ("v3/operations".to_owned(), 400, "`service` is required"),
         (
             "operations?service=a&spanKind=any".to_owned(),
             400,
             "`spanKind`",
         ),
-    ]) {
+    ] {
         let (found, answer) = get(&node, &path).await;
         let (code, message) = if path.starts_with("v3/") {
             (&answer["error"]["httpCode"], &answer["error"]["message"])
