@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ORIGIN, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
@@ -95,8 +95,12 @@ async fn otlp(State(exports): State<Exports>, request: Request<Body>) -> Respons
 }
 
 async fn zipkin(State(exports): State<Exports>, request: Request<Body>) -> Response {
-    // Zipkin itself takes a body without a type, but any web page could send that without a preflight.
-    let is_json = format_of(request.headers()) == Some(Format::Json);
+    // Zipkin takes a body without a type for JSON. Any web page could send that without a preflight, but its browser
+    // then adds `Origin`.
+    let headers = request.headers();
+    let has_no_type = headers.get(CONTENT_TYPE).is_none_or(HeaderValue::is_empty);
+    let is_of_page = headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site");
+    let is_json = format_of(headers) == Some(Format::Json) || (has_no_type && !is_of_page);
     let advice = "Zipkin's spans are taken as JSON v2 with the content type application/json, not as protobuf or \
                   Thrift: set the reporter's encoding to JSON";
     let request = is_json.then_some(request).ok_or(advice);

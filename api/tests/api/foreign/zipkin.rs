@@ -54,6 +54,16 @@ async fn both_ports_take_spans_for_the_tenant_of_the_token() {
     assert_eq!(node.fake.pool.used(), 0);
 }
 
+/// Some reporters send no content type, and lost all their spans.
+#[tokio::test]
+async fn a_program_needs_no_content_type() {
+    let node = Node::start(Fake::default()).await;
+    for headers in [&[][..], &[("content-type", "")]] {
+        assert_eq!(post(node.otlp_http, headers, SPANS).await.status, 202);
+        assert_eq!(name_in(&node.exported().pop().unwrap().1), "pay");
+    }
+}
+
 #[tokio::test]
 async fn the_sender_hears_of_rejections_and_refusals() {
     let node = Node::start(Fake::default()).await;
@@ -89,7 +99,31 @@ async fn other_bodies_are_refused_with_advice() {
             415,
             "encoding to JSON",
         ),
-        (&[], SPANS.to_owned(), 415, "application/json"),
+        (
+            &[("origin", "https://other.example")],
+            SPANS.to_owned(),
+            415,
+            "application/json",
+        ),
+        (
+            &[("origin", "null"), ("content-type", "")],
+            SPANS.to_owned(),
+            415,
+            "application/json",
+        ),
+        (
+            &[("sec-fetch-site", "cross-site")],
+            SPANS.to_owned(),
+            415,
+            "application/json",
+        ),
+        (
+            &[("content-type", "text/plain")],
+            SPANS.to_owned(),
+            415,
+            "application/json",
+        ),
+        (&[], "\n\u{2}ab".to_owned(), 400, "JSON v2"),
         (
             &[JSON],
             r#"[{"binaryAnnotations":[]}]"#.to_owned(),
