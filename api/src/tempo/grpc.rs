@@ -119,7 +119,10 @@ impl StreamingQuerier for Querier {
         };
         let search = Search::new(source, &question).map_err(status)?;
         Ok(send_all(stream::try_unfold(search, |mut search| async {
-            let page = search.next_page().await?;
+            let mut page = search.next_page().await?;
+            if let Some(page) = &mut page {
+                super::columns::unify(&mut page.traces);
+            }
             Ok(page.map(|page| (page, search)))
         })))
     }

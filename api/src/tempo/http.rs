@@ -15,7 +15,7 @@ use spandrel_model::limits::MAX_RESULT_SPANS;
 use super::listing::Listing;
 use super::question::{Range, Source};
 use super::search::{Search, SearchQuestion};
-use super::{PlainError, legacy, metrics, tags, values};
+use super::{PlainError, columns, legacy, metrics, tags, values};
 use crate::input::parameters::Parameters;
 use crate::input::time::{ms_to_nanos, now, parse_time};
 use crate::limits::MAX_TEMPO_ANSWER_BYTES;
@@ -163,6 +163,7 @@ pub(super) async fn search(mut asked: Asked) -> Reply {
         whole.traces.extend(page.traces);
         whole.metrics = page.metrics;
     }
+    columns::unify(&mut whole.traces);
     asked.reply(whole).await
 }
 

@@ -4,6 +4,7 @@
 //! and `values`, which answer with the messages of `proto/tempopb`; the JSON is derived from these.
 
 mod attributes;
+mod columns;
 mod coverage;
 mod grpc;
 mod http;

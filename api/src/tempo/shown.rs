@@ -115,7 +115,7 @@ impl Shown {
 }
 
 impl Usage {
-    /// The values to show under the key of a field. Grafana shows no arrays, so a list is kept together only where it is
+    /// The values to show under the key of a field. A list is kept together only where it is
     /// a selected array, and not the values of several events or links.
     fn values<'a>(&self, field: &Field, value: &'a Value) -> Vec<&'a Value> {
         let is_array = matches!(field, Field::Attribute(scope, _) if !matches!(scope, Scope::Event | Scope::Link));
