@@ -1,8 +1,12 @@
 //! The messages of JSON-RPC 2.0, and the revisions of MCP that they may follow.
 
+use std::borrow::Cow;
+
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::limits::MAX_MCP_NAME_BYTES;
@@ -12,6 +16,7 @@ pub(super) const STATELESS: &str = "2026-07-28";
 /// The revisions that begin with `initialize`, the newest first.
 const WITH_HANDSHAKE: [&str; 3] = ["2025-11-25", "2025-06-18", "2025-03-26"];
 const VERSION_HEADER: &str = "mcp-protocol-version";
+const NAME_HEADER: &str = "mcp-name";
 const VERSION_KEY: &str = "io.modelcontextprotocol/protocolVersion";
 const CAPABILITIES_KEY: &str = "io.modelcontextprotocol/clientCapabilities";
 
@@ -116,8 +121,11 @@ impl Message {
         let tool = self.params["name"].as_str();
         let tool = tool.filter(|_| self.method == "tools/call");
         let repeated = [(VERSION_HEADER, version), ("mcp-method", &self.method)];
-        for (name, expected) in repeated.into_iter().chain(tool.map(|it| ("mcp-name", it))) {
-            let sent = headers.get_all(name).iter().map(HeaderValue::as_bytes);
+        for (name, expected) in repeated.into_iter().chain(tool.map(|it| (NAME_HEADER, it))) {
+            let sent = headers.get_all(name).iter().map(|value| match name {
+                NAME_HEADER => decoded(value.as_bytes()),
+                _ => value.as_bytes().into(),
+            });
             if !sent.eq([expected.as_bytes()]) {
                 let rule = format!("the header {name} must be sent once, with the body's value");
                 return Err(Fault::new(HEADER_MISMATCH, &rule));
@@ -132,6 +140,15 @@ impl Message {
         let known = WITH_HANDSHAKE.into_iter().find(|version| asked == version);
         known.unwrap_or(WITH_HANDSHAKE[0])
     }
+}
+
+/// The value of a header, which a client may write as `=?base64?...?=`.
+fn decoded(value: &[u8]) -> Cow<'_, [u8]> {
+    let encoded = value
+        .strip_prefix(b"=?base64?")
+        .and_then(|rest| rest.strip_suffix(b"?="));
+    let decoded = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
+    decoded.map_or(value.into(), Cow::Owned)
 }
 
 /// The response to the request with this id.

@@ -122,6 +122,11 @@ async fn faulty_messages_get_the_errors_of_the_protocol() {
         (&[now, method], call(STATELESS), -32_020),
         (&[now, method, name, name], call(STATELESS), -32_020),
         (
+            &[now, method, ("mcp-name", "=?base64?ZXhwbGFpbg==?=")],
+            call(STATELESS),
+            -32_020,
+        ),
+        (
             &[now, ("mcp-method", "ping"), name],
             call(STATELESS),
             -32_020,
@@ -135,6 +140,9 @@ async fn faulty_messages_get_the_errors_of_the_protocol() {
         let answer = post(&node, headers, &body).await;
         assert_eq!(fault(&answer), (400, code), "{headers:?}");
     }
+    let encoded = ("mcp-name", "=?base64?Z2V0X3NlcnZpY2Vz?=");
+    let answer = post(&node, &[now, method, encoded], &call(STATELESS)).await;
+    assert_eq!(answer.status, 200, "{answer:?}");
     let large = " ".repeat(MAX_MCP_REQUEST_BYTES + 1);
     assert_eq!(node.post("/api/mcp", &large).await.status, 413);
     let untyped = Request::post(format!("http://{}/api/mcp", node.http));
