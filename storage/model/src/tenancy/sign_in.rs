@@ -184,6 +184,21 @@ impl SignIn {
         Ok(setting)
     }
 
+    /// The proxy joins the groups without escaping them, so a node cannot tell one group from two. People do not choose ids.
+    fn warning_of_names(&self) -> Option<String> {
+        let names = self
+            .groups
+            .iter()
+            .filter(|(name, _)| *name != ANY && !is_id(name));
+        let (name, _) = names.max_by_key(|(_, grant)| **grant == Grant::Admin)?;
+        let joined = quote(&format!("design{} {name}", self.separator));
+        Some(format!(
+            "a group whose name contains {:?} gets the rights of its parts, so whoever can create the group {joined} gets those of {}: let the provider send the ids of groups instead of their names, or only the groups of this file",
+            self.separator,
+            quote(name)
+        ))
+    }
+
     /// Refuses a group that no request could name.
     fn check_group(&self, group: &str) -> Result<(), String> {
         if group.is_empty() || group.trim() != group || group.contains(self.separator) {
@@ -197,6 +212,12 @@ impl SignIn {
         }
         Ok(())
     }
+}
+
+/// Whether a group is named by a number or a UUID.
+fn is_id(group: &str) -> bool {
+    let is_uuid = const_hex::decode_to_array::<_, 16>(group.replace('-', "")).is_ok();
+    is_uuid || group.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The error never repeats an entry, which may be the secret itself.
@@ -365,6 +386,7 @@ impl FileSetting for SignIn {
         if self.groups.is_empty() {
             warnings.push("the file has no `groups`, so every user is refused".to_owned());
         }
+        warnings.extend(self.warning_of_names());
         if AccessMode::in_force(cluster) != Some(AccessMode::Always) {
             warnings.push("requests that go around the proxy may read every tenant without a token: `spandrel access set always` closes that".to_owned());
         }

@@ -111,3 +111,22 @@ fn a_wrong_file_is_refused_without_repeating_a_secret() {
         assert!(!message.contains(SECRET), "{message}");
     }
 }
+
+/// A user whose only group was `design, platform` was an administrator, and nothing had warned of that.
+#[test]
+fn names_of_groups_get_a_warning_and_ids_do_not() {
+    let warning = |groups: &str| SignIn::parse(&file(groups)).unwrap().warning_of_names();
+    let said = warning(GROUPS).unwrap();
+    assert!(
+        said.contains("design, platform") && said.contains("the ids"),
+        "{said}"
+    );
+    let said = warning(&format!("groups_separator: '|'\n{GROUPS}")).unwrap();
+    assert!(said.contains("design| platform"), "{said}");
+    let ids = "groups:
+  3f2504e0-4f89-11d3-9a0c-0305e82c3301: {role: admin}
+  '4711': {role: admin}
+  '*': {role: read, tenants: [shop]}
+";
+    assert_eq!(warning(ids), None);
+}
