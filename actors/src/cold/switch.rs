@@ -19,6 +19,9 @@ use super::error::ColdError;
 use super::gaps::by_day;
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
 
+/// The name of an object that no store has.
+const ABSENT_OBJECT: &str = "trial-of-deletion";
+
 impl ColdNode {
     pub(super) async fn turn_on(
         &self,
@@ -41,6 +44,7 @@ impl ColdNode {
         }
         self.changes.check_nodes(VERSION_0_2)?;
         self.claim(&state, tier.url.as_deref(), lacking).await?;
+        self.try_deletion(tier.url.as_deref()).await?;
         if let Some(url) = &tier.url {
             self.probe_on_all_nodes(url).await?;
         }
@@ -103,6 +107,16 @@ impl ColdNode {
                 "the cluster has archives, and this store lacks `{object}` or has it with another size. Run `spandrel cold off`, copy all objects of the old store, and try again. If the old store is lost, `spandrel cold on URL --i-accept-loss` gives up its hours"
             );
             Err(PortError::invalid("url", message))
+        })
+    }
+
+    /// Without this, credentials that cannot delete would show only when the first hour expires. Stores check the right
+    /// before they look for the object.
+    async fn try_deletion(&self, url: Option<&str>) -> Result<(), PortError> {
+        let store = self.shared.cold.store(url).map_err(ColdError::from)?;
+        store.delete(ABSENT_OBJECT).await.map_err(|error| {
+            let message = format!("nodes delete expired archives, but a deletion fails: {error}");
+            PortError::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
         })
     }
 

@@ -23,27 +23,53 @@ const REQUEST_TIME: &str = "5m";
 pub(super) fn open(bucket: &BucketLocation) -> Result<Arc<dyn ObjectStore>, StoreError> {
     match bucket.service {
         Service::S3 => s3(bucket, AmazonS3Builder::from_env()),
-        Service::Google => {
-            let builder = GoogleCloudStorageBuilder::from_env()
-                .with_bucket_name(&bucket.name)
-                .with_retry(retries())
-                .with_config(
-                    GoogleConfigKey::Client(ClientConfigKey::Timeout),
-                    REQUEST_TIME,
-                );
-            below_prefix(bucket, builder.build())
-        }
-        Service::Azure => {
-            let builder = MicrosoftAzureBuilder::from_env()
-                .with_container_name(&bucket.name)
-                .with_retry(retries())
-                .with_config(
-                    AzureConfigKey::Client(ClientConfigKey::Timeout),
-                    REQUEST_TIME,
-                );
-            below_prefix(bucket, builder.build())
-        }
+        Service::Google => google(bucket, GoogleCloudStorageBuilder::from_env()),
+        Service::Azure => azure(bucket, MicrosoftAzureBuilder::from_env()),
     }
+}
+
+pub(super) fn google(
+    bucket: &BucketLocation,
+    builder: GoogleCloudStorageBuilder,
+) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    use GoogleConfigKey as Key;
+    // The key of a service account is JSON, and may have several lines.
+    let keys = [
+        Key::ApplicationCredentials,
+        Key::ServiceAccount,
+        Key::BearerToken,
+        Key::BaseUrl,
+    ];
+    check_single_lines(&keys, |key| builder.get_config_value(key))?;
+    let builder = builder
+        .with_bucket_name(&bucket.name)
+        .with_retry(retries())
+        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIME);
+    below_prefix(bucket, builder.build())
+}
+
+pub(super) fn azure(
+    bucket: &BucketLocation,
+    builder: MicrosoftAzureBuilder,
+) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    use AzureConfigKey as Key;
+    let keys = [
+        Key::AccountName,
+        Key::AccessKey,
+        Key::Token,
+        Key::ClientId,
+        Key::ClientSecret,
+        Key::AuthorityId,
+        Key::AuthorityHost,
+        Key::FederatedTokenFile,
+        Key::MsiEndpoint,
+    ];
+    check_single_lines(&keys, |key| builder.get_config_value(key))?;
+    let builder = builder
+        .with_container_name(&bucket.name)
+        .with_retry(retries())
+        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIME);
+    below_prefix(bucket, builder.build())
 }
 
 /// The URL's parameters replace the settings that `builder` has from the environment.
@@ -65,12 +91,10 @@ pub(super) fn s3(
     if value(Key::Region).is_some_and(|region| !is_name(&region)) {
         return Err(refused("the region must be a name such as eu-west-1"));
     }
-    let credentials = [Key::AccessKeyId, Key::SecretAccessKey, Key::Token];
-    let mut credentials = credentials.into_iter().filter_map(value);
-    if credentials.any(|text| text.contains(char::is_control)) {
-        let reason = "a credential in the variables AWS_* contains a line break or another control character: remove it";
-        return Err(refused(reason));
-    }
+    check_single_lines(
+        &[Key::AccessKeyId, Key::SecretAccessKey, Key::Token],
+        |key| value(*key),
+    )?;
     let endpoint = value(Key::S3Endpoint).or_else(|| value(Key::Endpoint));
     let is_http = endpoint.map_or(Ok(false), |endpoint| is_plain_http(&endpoint))?;
     let builder = builder
@@ -81,6 +105,20 @@ pub(super) fn s3(
         .with_disable_bulk_delete(true)
         .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIME);
     below_prefix(bucket, builder.build())
+}
+
+/// Refuses a line break, as `echo` leaves it at the end of a secret. The library would panic when it builds a header.
+fn check_single_lines<K: AsRef<str>>(
+    keys: &[K],
+    value: impl Fn(&K) -> Option<String>,
+) -> Result<(), StoreError> {
+    let is_broken = |key: &&K| value(key).is_some_and(|text| text.contains(char::is_control));
+    keys.iter().find(is_broken).map_or(Ok(()), |key| {
+        let name = key.as_ref().to_ascii_uppercase();
+        Err(refused(format!(
+            "the value for {name} in the environment contains a line break or another control character: remove it, and start again"
+        )))
+    })
 }
 
 /// Checks an endpoint, and returns whether it lacks TLS.

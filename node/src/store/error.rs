@@ -40,7 +40,13 @@ pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
 /// The HTTP status in an error, and the code in the response's XML, which may be empty.
 fn response(error: &object_store::Error) -> Option<(u16, String)> {
     let text = error.to_string();
-    let (_, rest) = text.split_once("non-2xx status code: ")?;
+    // Azure deletes in batches, whose answers have a status for each object.
+    let of_batch = || {
+        text.split_once("Bulk delete request failed")?
+            .1
+            .rsplit_once("(code: ")
+    };
+    let (_, rest) = text.split_once("non-2xx status code: ").or_else(of_batch)?;
     let code = rest.split_once("<Code>").map_or("", |(_, code)| code);
     let code = code.chars().take_while(char::is_ascii_alphanumeric);
     Some((
@@ -53,6 +59,11 @@ fn response(error: &object_store::Error) -> Option<(u16, String)> {
 pub(super) fn lacks_object(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. })
         && response(error).is_none_or(|(_, code)| !MISSING_BUCKET.contains(&code.as_str()))
+}
+
+/// Whether the store wants fewer requests.
+pub(super) fn is_throttled(error: &object_store::Error) -> bool {
+    matches!(response(error), Some((429, _)))
 }
 
 /// Whether the object is too short for a range.
@@ -92,9 +103,7 @@ pub(super) fn of_cloud(service: Service, error: &object_store::Error) -> String 
         Some(HttpErrorKind::Timeout) => {
             "the store does not answer in time: check its endpoint and the network".to_owned()
         }
-        Some(_) if cause(error).contains("UnknownIssuer") => {
-            format!("this machine does not trust the store's certificate: {INSTALL_CERTIFICATES}")
-        }
+        Some(_) if cause(error).contains("invalid peer certificate") => untrusted(&cause(error)),
         Some(_) => format!(
             "the store cannot be reached ({}): check its endpoint and the network",
             cause(error)
@@ -106,6 +115,19 @@ pub(super) fn of_cloud(service: Service, error: &object_store::Error) -> String 
     }
 }
 
+pub(super) fn untrusted(cause: &str) -> String {
+    let advice = if cause.contains("not valid for name") || cause.contains("NotValidForName") {
+        "write the endpoint with a name that the certificate has"
+    } else if cause.to_lowercase().contains("expired") || cause.contains("not valid yet") {
+        "renew it, or set this machine's clock"
+    } else if cause.contains("CaUsedAsEndEntity") {
+        "it is that of an authority: issue one for the server with it, name the authority's file in SSL_CERT_FILE, and start again"
+    } else {
+        "name the file of its authority in SSL_CERT_FILE, or install the package ca-certificates for a public one, and start again"
+    };
+    format!("this machine does not trust the store's certificate ({cause}): {advice}")
+}
+
 fn refusal(status: u16, code: &str, variables: &str) -> String {
     let is_full = code.contains("Quota") || code.contains("StorageFull") || status == 507;
     let credentials = format!("check {variables} in the environment");
@@ -115,6 +137,14 @@ fn refusal(status: u16, code: &str, variables: &str) -> String {
             ("has no such bucket", "create it, or correct the URL")
         }
         (_, "RequestTimeTooSkewed") => ("refuses this machine's time", "set the clock"),
+        (_, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") => (
+            "keeps the object in a class that needs a retrieval, such as Glacier",
+            "move it back to a class that can be read, and remove the lifecycle rule",
+        ),
+        (400, "InvalidRequest") => (
+            "refuses the request",
+            "a bucket with an object lock needs AWS_CHECKSUM_ALGORITHM=sha256 in the environment of each node; otherwise check bucket and endpoint in the URL",
+        ),
         (301 | 307, _) | (_, "AuthorizationHeaderMalformed") => (
             "lies in another region",
             "name it in the URL, as in ?region=eu-west-1",

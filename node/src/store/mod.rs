@@ -15,6 +15,7 @@ mod store_test;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -26,6 +27,11 @@ use spandrel_runtime::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreE
 use self::bounded::Bounded;
 use self::directory::Directory;
 use self::location::{Location, Service};
+
+/// R2 and Google take one write a second for a name. The library's own retries, which queries need short, end sooner.
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+/// Such pauses of one write. Another node may write the same name meanwhile.
+const THROTTLED_RETRIES: usize = 3;
 
 /// Opens the stores of production.
 #[derive(Debug, Clone, Copy, Default)]
@@ -90,7 +96,15 @@ impl ColdStore for OpenStore {
         if let Self::Directory(directory) = self {
             directory.prepare_write().await?;
         }
-        let written = self.objects().await?.put(&path(name)?, bytes.into()).await;
+        let (objects, path) = (self.objects().await?, path(name)?);
+        let mut written = objects.put(&path, bytes.clone().into()).await;
+        for _ in 0..THROTTLED_RETRIES {
+            if !written.as_ref().is_err_and(error::is_throttled) {
+                break;
+            }
+            tokio::time::sleep(THROTTLED_PAUSE).await;
+            written = objects.put(&path, bytes.clone().into()).await;
+        }
         written.map(drop).map_err(|error| self.failure(&error))
     }
 

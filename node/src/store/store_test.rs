@@ -1,9 +1,11 @@
-//! Tests of directories, of URLs, and of the errors of an S3 server on loopback that gives one fixed answer.
+//! Tests of directories, of URLs, and of the errors of an S3 server on loopback that gives fixed answers.
 
 use std::fs::{self, File};
 use std::time::SystemTime;
 
 use object_store::aws::AmazonS3Builder;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -131,7 +133,42 @@ fn urls_are_read_or_refused_without_being_quoted() {
     assert!(s3(url, "key").is_ok() && s3(url, "key\n").is_err());
 }
 
+/// The line break after the name of an account made the library panic, and the command blamed the firewall.
+#[test]
+fn a_line_break_in_a_variable_is_named_for_every_service() {
+    let bucket = |url| match Location::parse(url) {
+        Ok(Location::Bucket(bucket)) => bucket,
+        other => panic!("{other:?}"),
+    };
+    let azure = MicrosoftAzureBuilder::new().with_access_key("aHVzaA==");
+    let azure = azure.with_config(AzureConfigKey::AccountName, "hush\n");
+    let google =
+        GoogleCloudStorageBuilder::new().with_config(GoogleConfigKey::BearerToken, "hush\r\n");
+    for (error, name) in [
+        (
+            cloud::azure(&bucket("az://b"), azure).err(),
+            "AZURE_STORAGE_ACCOUNT_NAME",
+        ),
+        (
+            cloud::google(&bucket("gs://b"), google).err(),
+            "GOOGLE_BEARER_TOKEN",
+        ),
+        (s3("s3://b", "hush\n").err(), "AWS_ACCESS_KEY_ID"),
+    ] {
+        let text = error.unwrap().to_string();
+        assert!(
+            text.contains(name) && text.contains("line break") && !text.contains("hush"),
+            "{text}"
+        );
+    }
+}
+
 async fn answering(status: u16, code: &str) -> OpenStore {
+    answering_first(usize::MAX, status, code).await
+}
+
+/// A server that gives an answer to so many requests, and accepts the others.
+async fn answering_first(requests: usize, status: u16, code: &str) -> OpenStore {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!(
         "s3://b/p?endpoint=http://{}",
@@ -142,12 +179,16 @@ async fn answering(status: u16, code: &str) -> OpenStore {
     let answer = format!(
         "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
     );
+    let accepted =
+        "HTTP/1.1 200 OK\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: 0\r\n\r\n";
     tokio::spawn(async move {
+        let mut answers = std::iter::repeat_n(answer.as_str(), requests);
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(stream.read_u8().await.unwrap());
             }
+            let answer = answers.next().unwrap_or(accepted);
             stream.write_all(answer.as_bytes()).await.unwrap();
         }
     });
@@ -183,6 +224,11 @@ async fn the_errors_of_a_server_are_short_and_clear() {
             answering(403, "AccessDenied").await,
             "denies access (HTTP 403 AccessDenied)",
         ),
+        (answering(403, "InvalidObjectState").await, "Glacier"),
+        (
+            answering(400, "InvalidRequest").await,
+            "AWS_CHECKSUM_ALGORITHM=sha256",
+        ),
         (answering(403, "QuotaExceeded").await, "is full"),
         (answering(301, "PermanentRedirect").await, "?region="),
     ];
@@ -212,5 +258,34 @@ fn certificates_are_shipped_and_their_lack_is_not_blamed_on_the_keys() {
         .unwrap();
     for file in [image, include_str!("../../Cargo.toml")] {
         assert!(file.contains("ca-certificates"));
+    }
+}
+
+/// R2 refuses a second write of a name within a second, in which all three tries of the library fell.
+#[tokio::test]
+async fn a_throttled_write_is_repeated_after_the_tries_of_the_library() {
+    let store = answering_first(3, 429, "SlowDown").await;
+    assert_eq!(store.put("settings", Bytes::new()).await, Ok(()));
+}
+
+#[test]
+fn a_refused_deletion_within_a_batch_of_azure_has_its_status() {
+    let source = "Bulk delete request failed for key a: Forbidden (code: 403)".into();
+    let error = object_store::Error::Generic { store: "", source };
+    let text = error::of_cloud(Service::Azure, &error);
+    assert!(text.contains("denies access (HTTP 403)"), "{text}");
+}
+
+#[test]
+fn each_fault_of_a_certificate_has_its_advice() {
+    for (fault, advice) in [
+        ("UnknownIssuer", "SSL_CERT_FILE"),
+        ("BadSignature", "SSL_CERT_FILE"),
+        ("Other(OtherError(CaUsedAsEndEntity))", "issue one"),
+        ("certificate not valid for name", "write the endpoint"),
+        ("certificate expired: verification time 9", "renew"),
+    ] {
+        let text = error::untrusted(&format!("invalid peer certificate: {fault}"));
+        assert!(text.contains(advice), "{text}");
     }
 }

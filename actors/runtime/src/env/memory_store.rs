@@ -18,6 +18,8 @@ pub struct MemoryStore {
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     /// Every request fails while this is set.
     pub is_absent: AtomicBool,
+    /// Every deletion fails while this is set.
+    pub denies_deletion: AtomicBool,
     /// Writes of another client. Each comes directly after the next write of its object, and replaces it.
     pub overtaking: Mutex<BTreeMap<String, Bytes>>,
 }
@@ -81,6 +83,9 @@ impl ColdStore for MemoryStore {
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
+        if self.denies_deletion.load(Ordering::Relaxed) {
+            return Err(StoreError::Failed("the store denies access".to_owned()));
+        }
         self.reach()?.remove(name);
         Ok(())
     }
