@@ -73,19 +73,25 @@ impl CopyPlanner<'_> {
     /// Data with too few holders, or with holders in too few zones; newest bucket first. Lost data is left out, because
     /// nobody can copy it.
     fn under_replicated(&self) -> impl Iterator<Item = Piece<'_>> {
-        let wanted = wanted_holders(self.state, self.lost);
-        let zones: BTreeSet<&str> = self.takers().map(|node| self.state.zone(node)).collect();
+        let lacks_copy = self.lacks_copy();
         let buckets = self.state.holders.range(self.oldest..).rev();
         let records = buckets.flat_map(|(bucket, records)| {
             let records = records.iter();
             records.map(move |(key, holders)| (*bucket, *key, holders.as_slice()))
         });
-        records.filter(move |(_, _, holders)| {
+        records.filter(move |(_, _, holders)| lacks_copy(holders))
+    }
+
+    /// The test of [`Self::under_replicated`] for the holders of one piece.
+    fn lacks_copy(&self) -> impl Fn(&[NodeId]) -> bool {
+        let wanted = wanted_holders(self.state, self.lost);
+        let zones: BTreeSet<&str> = self.takers().map(|node| self.state.zone(node)).collect();
+        move |holders| {
             let spread = self.spread(holders);
             let lacks = spread.copies < wanted
                 || zones.iter().any(|zone| spread.needs_copy_in(zone, wanted));
             lacks && !is_lost(self.state, holders)
-        })
+        }
     }
 
     /// The nodes that can take a copy now.
@@ -292,6 +298,16 @@ pub fn lacking(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
         oldest: Bucket::default(),
     };
     planner.under_replicated().count()
+}
+
+/// Whether data with these holders has too few copies or zones, or would if the nodes that are down never came back.
+pub fn lacks_copy(state: &ClusterState, holders: &[NodeId]) -> bool {
+    let planner = CopyPlanner {
+        state,
+        lost: &down(state),
+        oldest: Bucket::default(),
+    };
+    planner.lacks_copy()(holders)
 }
 
 /// How many cells some node has yet to complete by [`CopyPlanner::next_cell_job`].

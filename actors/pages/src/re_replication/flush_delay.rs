@@ -5,9 +5,6 @@
 
 use std::time::Duration;
 
-use spandrel_model::ids::NodeId;
-use spandrel_raft::ClusterState;
-use spandrel_raft::state::NodeState;
 use tokio::time::Instant;
 
 use crate::limits::COPY_FLUSH_DELAY_MS;
@@ -23,12 +20,6 @@ impl FlushDelay {
         let (_, since) = self.0.get_or_insert_with(|| (epoch, Instant::now()));
         since.elapsed() >= Duration::from_millis(COPY_FLUSH_DELAY_MS)
     }
-}
-
-/// Whether data with these holders lacks a copy, so that it must not wait.
-pub(super) fn is_urgent(state: &ClusterState, holders: &[NodeId]) -> bool {
-    let records = holders.iter().filter_map(|node| state.nodes.get(node));
-    records.filter(|node| node.state == NodeState::Up).count() < state.replication.into()
 }
 
 #[cfg(test)]

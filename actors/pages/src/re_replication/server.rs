@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use ractor::ActorRef;
+use spandrel_cluster::copies;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, TraceId};
@@ -21,7 +22,7 @@ use spandrel_storage::block::{BlockExport, PagePlace};
 use spandrel_storage::page::{FragmentHead, PageVersion};
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::flush_delay::{FlushDelay, is_urgent};
+use super::flush_delay::FlushDelay;
 use crate::limits::{
     COPY_CREDIT_BYTES, COPY_DEADLINE_MS, COPY_QUIET_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE,
     PAGES_PIECE_BYTES,
@@ -215,7 +216,7 @@ impl CopyServer {
                     key.shard.0, key.term.0
                 ));
             }
-            lacks_copy |= holders.is_some_and(|holders| is_urgent(&state, holders));
+            lacks_copy |= holders.is_some_and(|holders| copies::lacks_copy(&state, holders));
             // Incomplete data is copied only if no other node has the data.
             let mut others = holders.into_iter().flatten().filter(|node| **node != me);
             if has_lost_records && others.any(|node| state.nodes.contains_key(node)) {
