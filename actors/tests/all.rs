@@ -26,6 +26,7 @@ mod node;
 mod peer_bytes;
 mod policy;
 mod rates;
+mod replica_count;
 mod replication;
 mod retention;
 mod returning;

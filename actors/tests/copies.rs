@@ -14,7 +14,7 @@ const TRACES: std::ops::Range<u8> = 0..24;
 /// Longest wait for copies in seconds: a page may wait for ten minutes.
 const PATIENCE_S: u64 = 900;
 
-async fn until(node: &TestNode, condition: impl Fn(&ClusterView) -> bool) {
+pub(crate) async fn until(node: &TestNode, condition: impl Fn(&ClusterView) -> bool) {
     let admin = node.node.admin();
     let watching = async {
         while !condition(&admin.cluster().await) {
@@ -42,7 +42,7 @@ fn needed(view: &ClusterView, node: u64) -> u32 {
 }
 
 /// Sends two spans of each trace and waits until all are decided and in blocks.
-async fn send_and_store(nodes: &[&TestNode]) {
+pub(crate) async fn send_and_store(nodes: &[&TestNode]) {
     let tenant = TenantId::default();
     for trace in TRACES {
         let spans = [span(trace, 1, 0), span(trace, 2, 1)];
@@ -55,7 +55,7 @@ async fn send_and_store(nodes: &[&TestNode]) {
 }
 
 /// Checks that every trace is found once, in complete results.
-async fn check_all_traces(node: &TestNode) {
+pub(crate) async fn check_all_traces(node: &TestNode) {
     let tenant = TenantId::default();
     // During an election, results say that newer data may be missing.
     for _ in 0..100 {

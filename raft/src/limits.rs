@@ -1,6 +1,8 @@
 //! Every bound of the replicated settings, with its unit and its reason.
 
-pub use spandrel_model::limits::{MAX_HOLDERS, MAX_RETENTION_SECONDS, MIN_RETENTION_SECONDS};
+pub use spandrel_model::limits::{
+    MAX_HOLDERS, MAX_REPLICATION, MAX_RETENTION_SECONDS, MIN_RETENTION_SECONDS,
+};
 
 /// Milliseconds between two heartbeats of the leader: a quarter of the shortest election timeout, so that three may
 /// be lost in a row before a follower stands for election.
@@ -50,8 +52,6 @@ pub const LOG_CACHE_BYTES: usize = 2_097_152;
 pub const MAX_NODES: usize = 256;
 /// Most shards of a cluster (`--shards`).
 pub const MAX_SHARDS: u16 = 4_096;
-/// Most replicas of a shard: beyond 7, one more delays acknowledgements more than it protects.
-pub const MAX_REPLICATION: u8 = 7;
 /// Largest policy document in bytes: some thousand policies; half of [`MAX_COMMAND_BYTES`].
 pub const MAX_POLICY_BYTES: usize = 262_144;
 /// Most indexed keys in the legacy form of that setting.

@@ -29,6 +29,9 @@ impl Changes {
         if update.kind == Kind::RULES {
             return self.store_rules(author, update).await;
         }
+        if update.kind == Kind::REPLICATION {
+            return self.store_replication(author, update).await;
+        }
         let difference = update.difference.clone();
         self.store_all(author, &[update], &difference).await
     }
@@ -190,7 +193,9 @@ impl Changes {
             Action::SetRetention(change) => Command::SetRetention(change),
             Action::SetAttributes(change) => Command::SetAttributes(change),
             Action::CreateTenant(tenant) => Command::CreateTenant(tenant),
-            Action::SetDocuments { .. } | Action::DeleteTenant { .. } => {
+            Action::SetDocuments { .. }
+            | Action::DeleteTenant { .. }
+            | Action::SetReplication(_) => {
                 return Err(older_nodes(&behind));
             }
         })

@@ -11,6 +11,7 @@ mod ledger;
 mod limits;
 mod peers;
 mod refusal;
+mod replication;
 mod retention;
 mod server;
 mod session;

@@ -14,8 +14,8 @@ use tower::ServiceExt;
 use super::{Client, ClientError, TENANT_KEY, TOKEN_KEY};
 use crate::dto::{
     ApplyPolicyRequest, ApplySettingRequest, CreateTenantRequest, DoneResponse, ErrorBody,
-    IndexedKeysResponse, PolicyResponse, RulesResponse, SetIndexedKeysRequest, SetRetentionRequest,
-    SettingResponse, StatusResponse, TenantsResponse,
+    IndexedKeysResponse, PolicyResponse, RulesResponse, SetIndexedKeysRequest,
+    SetReplicationRequest, SetRetentionRequest, SettingResponse, StatusResponse, TenantsResponse,
 };
 use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_QUERY_STRING_BYTES};
 
@@ -117,6 +117,22 @@ impl Client {
             accept_loss,
         };
         self.change("/v1/admin/retention", &body).await
+    }
+
+    /// Changes the number of replicas, and returns before the copies are made. [`Self::cluster`] shows their progress.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] when it is lower than now and `accept_loss` is false, and as every call.
+    pub async fn set_replication(
+        &self,
+        replication: u8,
+        accept_loss: bool,
+    ) -> Result<(), ClientError> {
+        let body = SetReplicationRequest {
+            replication: replication.into(),
+            accept_loss,
+        };
+        self.change("/v1/admin/replication", &body).await
     }
 
     /// Confirms the node's clock, so that expiry goes on after a leap.

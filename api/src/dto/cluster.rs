@@ -49,6 +49,17 @@ pub struct ClusterNode {
     pub copying: Option<Copying>,
 }
 
+/// `POST /v1/admin/replication`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct SetReplicationRequest {
+    /// The replicas of each shard, 1 to 7.
+    pub replication: u64,
+    /// Allow a lower number than the one in force.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
 /// A shard with too few in-sync replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -33,7 +33,7 @@ pub use self::access::{
 pub use self::causes::{ExampleSpan, FailureGroup, RepeatedCall, SelectedOperation};
 pub use self::cluster::{
     ClusterNode, ClusterResponse, CriticalZone, JoinTokenResponse, LackingShard, LostMajority,
-    RemoveNodeRequest,
+    RemoveNodeRequest, SetReplicationRequest,
 };
 pub use self::cold::{
     ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse,

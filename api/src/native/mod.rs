@@ -142,6 +142,11 @@ fn administration() -> Routes<Native> {
         )
         .add(
             ADMIN,
+            "/v1/admin/replication",
+            whole_cluster(post(settings::set_replication)),
+        )
+        .add(
+            ADMIN,
             "/v1/admin/retention",
             whole_cluster(post(settings::set_retention)),
         )

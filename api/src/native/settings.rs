@@ -7,8 +7,8 @@ use axum::routing::{MethodRouter, get, post};
 use spandrel_model::amount::parse_period;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::settings::{
-    ClusterSetting, FileSetting, IndexedKeys, Kind, PolicyFile, Retention, SpanLinks, Stored,
-    StoredSettings, Update, invalid,
+    ClusterSetting, FileSetting, IndexedKeys, Kind, PolicyFile, Replication, Retention, SpanLinks,
+    Stored, StoredSettings, Update, invalid,
 };
 use spandrel_model::tenancy::{Permit, Right};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
@@ -19,7 +19,7 @@ use super::{Native, Question, json_response};
 use crate::analysis::hints::policy::for_policy;
 use crate::dto::{
     ApplySettingRequest, DoneResponse, IndexedKeysResponse, SetIndexedKeysRequest,
-    SetRetentionRequest, SettingResponse,
+    SetReplicationRequest, SetRetentionRequest, SettingResponse,
 };
 use crate::input::time::now;
 use crate::server::access::Routes;
@@ -164,6 +164,24 @@ pub(super) async fn set_retention(
     }
     admin
         .store(&permit.author, Update::new(&*cluster, &retention)?)
+        .await?;
+    Ok(json_response(&DoneResponse {}))
+}
+
+pub(super) async fn set_replication(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let body: SetReplicationRequest = read_json(request).await?;
+    let (admin, replication) = (&native.ports.admin, Replication::new(body.replication)?);
+    // One state for both, as for the retention.
+    let cluster = admin.settings();
+    if !body.accept_loss {
+        replication.check_no_loss(&*cluster)?;
+    }
+    admin
+        .store(&permit.author, Update::new(&*cluster, &replication)?)
         .await?;
     Ok(json_response(&DoneResponse {}))
 }

@@ -193,6 +193,7 @@ async fn a_change_for_the_whole_cluster_refuses_a_tenant() {
         ("rules", r#"{"yaml": "- {key: a, do: drop}"}"#),
         ("policy", r#"{"yaml": "policies: []"}"#),
         ("retention", r#"{"retention": "14d"}"#),
+        ("replication", r#"{"replication": 5}"#),
         ("limits", r#"{"yaml": "tiers: {}"}"#),
         ("access", r#"{"mode": "always"}"#),
         ("tokens", r#"{"name": "ci", "role": "ingest"}"#),

@@ -301,6 +301,9 @@ async fn administration_is_for_local_programs_only() {
         ("rules", r#"{"yaml": "- {key: a, do: hide}"}"#, "rules"),
         ("retention", r#"{"retention": "soon"}"#, "retention"),
         ("retention", r#"{"retention": "2d"}"#, "loss"),
+        ("replication", r#"{"replication": 0}"#, "replication"),
+        ("replication", r#"{"replication": 259}"#, "replication"),
+        ("replication", r#"{"replication": 2}"#, "loss"),
     ] {
         let refused = node.post(&format!("/v1/admin/{path}"), body).await;
         assert_eq!(refused.status, StatusCode::BAD_REQUEST, "{body}");
@@ -310,12 +313,14 @@ async fn administration_is_for_local_programs_only() {
             "{error}"
         );
     }
-    for body in [
-        r#"{"retention": "2d", "acceptLoss": true}"#,
-        r#"{"retention": "30d"}"#,
+    for (path, body) in [
+        ("retention", r#"{"retention": "2d", "acceptLoss": true}"#),
+        ("retention", r#"{"retention": "30d"}"#),
+        ("replication", r#"{"replication": 1, "acceptLoss": true}"#),
+        ("replication", r#"{"replication": 2}"#),
     ] {
         assert_eq!(
-            node.post("/v1/admin/retention", body).await.json(),
+            node.post(&format!("/v1/admin/{path}"), body).await.json(),
             json!({})
         );
     }

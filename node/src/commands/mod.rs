@@ -19,6 +19,7 @@ pub mod nodes;
 pub mod policy;
 pub mod query;
 mod recent_spans;
+pub mod replication;
 pub mod retention;
 pub mod rules;
 pub mod sampling;
@@ -77,6 +78,9 @@ pub enum Command {
     /// Show and change how long kept traces are stored
     #[command(subcommand)]
     Retention(retention::RetentionCommand),
+    /// Show and change on how many nodes each span is stored
+    #[command(subcommand)]
+    Replication(replication::ReplicationCommand),
     /// Keep older traces in an object store
     #[command(subcommand)]
     Cold(cold::ColdCommand),
@@ -143,6 +147,7 @@ impl Command {
             Self::Token(command) => command.scope(),
             Self::Node(command) => command.scope(),
             Self::Retention(command) => command.scope(),
+            Self::Replication(command) => command.scope(),
             Self::Cold(command) => command.scope(),
             Self::Access(command) => command.scope(),
             Self::SignIn(command) => command.scope(),
@@ -180,6 +185,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         Command::Rules(command) => rules::run(command).await,
         Command::Index(command) => index::run(command).await,
         Command::Retention(command) => retention::run(command).await,
+        Command::Replication(command) => replication::run(command).await,
         Command::Cold(command) => cold::run(command).await,
         Command::Config(command) => config::run(command),
         Command::Demo(args) => demo::run(args).await,

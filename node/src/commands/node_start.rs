@@ -307,10 +307,15 @@ fn warn_of_ignored_seeds(
 ) {
     let cluster = node.cluster();
     for seed in &options.given_seeds {
-        const FIXED: &str = "it is fixed when a cluster is founded";
         let (same, why) = match *seed {
-            "shards" => (options.shards == cluster.shards, FIXED),
-            "replication" => (options.replication == cluster.replication, FIXED),
+            "shards" => (
+                options.shards == cluster.shards,
+                "it is fixed when a cluster is founded",
+            ),
+            "replication" => (
+                options.replication == cluster.replication,
+                "change it by `spandrel replication set`",
+            ),
             "retention" => (
                 options.retention_seconds == cluster.retention_seconds,
                 "change it by `spandrel retention set`",

@@ -343,6 +343,17 @@ fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
     out
 }
 
+/// Takes the place of the line which says that a node may be stopped.
+fn only_replica(view: &ClusterResponse) -> String {
+    let remedy = match view.nodes.len() {
+        1 => "",
+        _ => "; `spandrel replication set 2` adds another",
+    };
+    format!(
+        "replicas    only 1 of each shard, which is unavailable while its node is stopped{remedy}\n"
+    )
+}
+
 /// The shards with too few replicas and the pieces of older data with too few copies, one line per kind.
 fn lacking(view: &ClusterResponse) -> String {
     let wanted = view.effective_replication;
@@ -363,6 +374,9 @@ fn lacking(view: &ClusterResponse) -> String {
             or_zones(view)
         ),
     };
+    if view.lacking.is_empty() && wanted == 1 {
+        return only_replica(view) + &older;
+    }
     if view.lacking.is_empty() {
         let enough = format!("replicas    all {} shards have {wanted}\n", view.shards);
         return enough + &older;
@@ -499,6 +513,15 @@ mod tests {
         assert!(shown.contains(told), "{shown}");
         assert!(shown.contains("do not stop another node"), "{shown}");
         assert!(!shown.contains("all 64 shards"), "{shown}");
+    }
+
+    #[test]
+    fn with_one_replica_nothing_is_called_safe() {
+        let mut view = view();
+        (view.replication, view.effective_replication) = (1, 1);
+        let shown = render(&view);
+        assert!(!shown.contains("replicas    all"), "{shown}");
+        assert!(shown.contains("replication set 2"), "{shown}");
     }
 
     #[test]

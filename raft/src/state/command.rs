@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
 
 use super::node::{NodeAddresses, NodeRegistration, NodeStartId, NodeState};
-use super::retired::{LimitsChange, ReplicationChange, TenantChange};
-use super::settings::{AttributesChange, PolicyChange, RetentionChange};
+use super::retired::{LimitsChange, TenantChange};
+use super::settings::{AttributesChange, PolicyChange, ReplicationChange, RetentionChange};
 use super::shard::{HolderChange, ShardChange, ShardRecord};
-use super::tenancy::Change;
+use super::tenancy::{Action, Change};
 use super::token::JoinToken;
 
 /// Initial settings of a new cluster.
@@ -126,9 +126,12 @@ pub enum Command {
 }
 
 impl Command {
-    /// True for commands that change shard owners or node states, and with them the epoch.
+    /// True for commands that change shard owners, node states or the number of replicas, and with them the epoch.
     #[must_use]
     pub fn changes_placement(&self) -> bool {
+        if let Self::Change(change) = self {
+            return matches!(change.action, Action::SetReplication(_));
+        }
         matches!(
             self,
             Self::SeedCluster(_)

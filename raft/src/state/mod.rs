@@ -34,9 +34,10 @@ pub use command::{Applied, ClusterSeed, Command};
 pub use conflict::Conflict;
 pub use node::{NodeAddresses, NodeRecord, NodeRegistration, NodeStartId, NodeState};
 pub use recover::Losses;
-pub use retired::{LimitsChange, ReplicationChange, SpanLimits, TenantChange, TenantSettings};
+pub use retired::{LimitsChange, SpanLimits, TenantChange, TenantSettings};
 pub use settings::{
-    AttributeSettings, AttributesChange, PolicyChange, PolicyDocument, RetentionChange,
+    AttributeSettings, AttributesChange, PolicyChange, PolicyDocument, ReplicationChange,
+    RetentionChange,
 };
 pub use shard::{HolderChange, HolderKey, ShardChange, ShardRecord};
 pub use tenancy::{Change, Tenancy};
@@ -79,7 +80,7 @@ pub struct ClusterState {
     /// The nodes that hold the data of each (shard, bucket, term). In an `Arc`, since it is by far the largest part and
     /// every reader holds a state.
     pub holders: BTreeMap<Bucket, Arc<BucketHolders>>,
-    /// Raft index of the last change of the shard map or of a node: the epoch that shard messages carry.
+    /// Raft index of the last change of the shard map, of a node or of `replication`: the epoch that shard messages carry.
     pub epoch: u64,
     /// Raft index of the last command that is in this state.
     pub applied_index: u64,

@@ -4,28 +4,8 @@
 use serde::{Deserialize, Serialize};
 use spandrel_model::ids::TenantId;
 
-use super::apply::{check_replication, in_range, next_version, unchanged};
+use super::apply::{in_range, next_version};
 use super::{Applied, ClusterState, Conflict};
-
-/// A new number of replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicationChange {
-    pub(super) expected: u8,
-    pub(super) replication: u8,
-}
-
-impl ReplicationChange {
-    pub(super) fn apply(&self, state: &mut ClusterState) -> Result<Applied, Conflict> {
-        unchanged(
-            "replication",
-            self.expected.into(),
-            state.replication.into(),
-        )?;
-        check_replication(self.replication)?;
-        state.replication = self.replication;
-        Ok(Applied::Done)
-    }
-}
 
 /// New [`SpanLimits`], whose own version is ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -53,6 +53,15 @@ pub struct RetentionChange {
     pub seconds: u64,
 }
 
+/// A new number of replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationChange {
+    /// The number as the proposer has seen it.
+    pub expected: u8,
+    /// The number from now on.
+    pub replication: u8,
+}
+
 /// New [`AttributeSettings`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttributesChange {

@@ -1,5 +1,7 @@
-//! Translates between the state and the settings of the model. A setting is a document, except for three whose forms
-//! are older: the policy, the retention and the attribute rules.
+//! Translates between the state and the settings of the model. A setting is a document, except for four whose forms
+//! are older: the policy, the retention, the number of replicas and the attribute rules.
+
+use std::str::FromStr;
 
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
@@ -7,7 +9,7 @@ use spandrel_model::settings::{Kind, Stored, StoredSettings, Update};
 
 use super::apply::next_version;
 use super::tenancy::{Action, Document, DocumentChange, DocumentKey};
-use super::{ClusterState, Conflict, PolicyChange, RetentionChange};
+use super::{ClusterState, Conflict, PolicyChange, ReplicationChange, RetentionChange};
 
 /// The start of the first line of the rules' document, which ends in their version. To older nodes it is a comment.
 const VERSION_LINE: &str = "# version ";
@@ -17,6 +19,7 @@ impl StoredSettings for ClusterState {
         let (version, text) = match (kind, self.document(kind, name)) {
             (Kind::POLICY, _) => (self.policy.version, self.policy.yaml.clone()),
             (Kind::RETENTION, _) => (0, self.retention_seconds.to_string()),
+            (Kind::REPLICATION, _) => (0, self.replication.to_string()),
             (Kind::RULES, None) => {
                 let rules = RulesFile::from_legacy(&self.attributes.rules);
                 (self.attributes.version, rules.render())
@@ -54,6 +57,12 @@ fn numbered(text: &str) -> Option<(u32, String)> {
     Some((version.parse().ok()?, rest.to_owned()))
 }
 
+/// The value of a setting that is a number.
+fn number<T: FromStr>(kind: Kind, text: &str) -> Result<T, Conflict> {
+    text.parse()
+        .map_err(|_| Conflict::invalid(kind.label, "must be a number"))
+}
+
 impl ClusterState {
     /// The document of a setting, if it has one.
     #[must_use]
@@ -64,24 +73,27 @@ impl ClusterState {
             .map(AsRef::as_ref)
     }
 
-    /// The action that stores all of these updates or none. An update of the policy or the retention must come alone.
+    /// The action that stores all of these updates or none. An update of the policy, the retention or the number of
+    /// replicas must come alone.
     ///
     /// # Errors
-    /// The rules have changed since their update was made, or the retention is no number.
+    /// The rules have changed since their update was made, or a setting that must be a number is none.
     pub fn action(&self, updates: &[Update]) -> Result<Action, Conflict> {
-        let seconds = |text: &str| {
-            text.parse()
-                .map_err(|_| Conflict::invalid("retention_seconds", "must be a number"))
-        };
         Ok(match updates {
             [update] if update.kind == Kind::POLICY => Action::ApplyPolicy(PolicyChange {
                 expected_version: update.replaced.version,
                 yaml: update.text.clone().unwrap_or_default(),
             }),
             [update] if update.kind == Kind::RETENTION => Action::SetRetention(RetentionChange {
-                expected_seconds: seconds(&update.replaced.text)?,
-                seconds: seconds(update.text.as_deref().unwrap_or_default())?,
+                expected_seconds: number(update.kind, &update.replaced.text)?,
+                seconds: number(update.kind, update.text.as_deref().unwrap_or_default())?,
             }),
+            [update] if update.kind == Kind::REPLICATION => {
+                Action::SetReplication(ReplicationChange {
+                    expected: number(update.kind, &update.replaced.text)?,
+                    replication: number(update.kind, update.text.as_deref().unwrap_or_default())?,
+                })
+            }
             _ => Action::SetDocuments {
                 changes: self.document_changes(updates)?,
             },

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spandrel_model::ids::{TenantId, UnixNanos};
 
-use super::settings::{AttributesChange, PolicyChange, RetentionChange};
+use super::settings::{AttributesChange, PolicyChange, ReplicationChange, RetentionChange};
 
 /// The documents, and the record of changes. Empty until the first [`Change`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,4 +158,6 @@ pub enum Action {
         /// The changes, at most one for each document.
         changes: Vec<DocumentChange>,
     },
+    /// Changes the number of replicas. It needs link version 6.
+    SetReplication(ReplicationChange),
 }

@@ -71,7 +71,14 @@ pub(super) fn change_command() -> impl Strategy<Value = Command> {
             seconds,
         })
     });
-    (0..9u64, prop_oneof![put, delete, retention]).prop_map(|(at, action)| command(at, action))
+    let replication = (1..4u8, 0..9u8).prop_map(|(expected, replication)| {
+        Action::SetReplication(super::ReplicationChange {
+            expected,
+            replication,
+        })
+    });
+    (0..9u64, prop_oneof![put, delete, retention, replication])
+        .prop_map(|(at, action)| command(at, action))
 }
 
 #[test]

@@ -308,6 +308,8 @@ pub const MAX_RESTORES: usize = 64;
 /// Most holder records in the replicated state, one per (shard, bucket, term): a week of hourly buckets for all
 /// 4096 shards, with room for changed terms. At about 100 bytes each in memory.
 pub const MAX_HOLDERS: usize = 1_048_576;
+/// Most replicas of a shard: beyond 7, one more delays acknowledgements more than it protects.
+pub const MAX_REPLICATION: u8 = 7;
 /// Indexed traces that a node examines for each millisecond of a survey's timeout. They take less than a tenth of it.
 pub const EXAMINED_TRACES_PER_MS: u64 = 200;
 /// Most erased traces that a cluster remembers. Every node has their ids in memory, and the settings take 3.5 MB more.

@@ -12,6 +12,7 @@ impl Default for FakeSettings {
             (Kind::POLICY, 3, "policies: []"),
             (Kind::RULES, 5, "- {key: user.email, do: hash}\n"),
             (Kind::RETENTION, 0, "604800"),
+            (Kind::REPLICATION, 0, "3"),
         ];
         let settings = settings.map(|(kind, version, text)| {
             let text = text.to_owned();

@@ -7,7 +7,8 @@ use spandrel_model::otlp::AttributeRule;
 
 use super::retired::{SpanLimits, TenantSettings};
 use super::settings::{
-    AttributeSettings, AttributesChange, PolicyChange, PolicyDocument, RetentionChange,
+    AttributeSettings, AttributesChange, PolicyChange, PolicyDocument, ReplicationChange,
+    RetentionChange,
 };
 use super::{Applied, ClusterSeed, ClusterState, Command, Conflict, JoinToken};
 use crate::limits::{
@@ -35,7 +36,7 @@ impl ClusterState {
             Command::SeedCluster(seed) => self.found(seed),
             Command::ApplyPolicy(change) => self.apply_policy(change),
             Command::SetRetention(change) => self.set_retention(*change),
-            Command::SetReplication(change) => change.apply(self),
+            Command::SetReplication(change) => self.set_replication(*change),
             Command::SetAttributes(change) => self.set_attributes(change),
             Command::SetLimits(change) => change.apply(self),
             Command::CreateTenant(tenant) => self.create_tenant(tenant),
@@ -130,6 +131,14 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
+    fn set_replication(&mut self, change: ReplicationChange) -> Result<Applied, Conflict> {
+        let expected = change.expected.into();
+        unchanged("replication", expected, self.replication.into())?;
+        check_replication(change.replication)?;
+        self.replication = change.replication;
+        Ok(Applied::Done)
+    }
+
     fn set_attributes(&mut self, change: &AttributesChange) -> Result<Applied, Conflict> {
         let expected = change.expected_version;
         let version = next_version("attributes version", expected, self.attributes.version)?;
@@ -174,7 +183,7 @@ impl ClusterState {
     }
 }
 
-pub(super) fn unchanged(field: &str, expected: u64, actual: u64) -> Result<(), Conflict> {
+fn unchanged(field: &str, expected: u64, actual: u64) -> Result<(), Conflict> {
     if expected == actual {
         return Ok(());
     }
@@ -220,7 +229,7 @@ pub(super) fn in_range(
     Err(out_of_range(field, format!("{low} to {high}{unit}"), value))
 }
 
-pub(super) fn check_replication(replication: u8) -> Result<(), Conflict> {
+fn check_replication(replication: u8) -> Result<(), Conflict> {
     let range = (1, u64::from(MAX_REPLICATION));
     in_range("replication", " replicas", range, replication.into())
 }

@@ -22,6 +22,7 @@ impl ClusterState {
             Action::SetDocuments { changes } => self.set_documents(changes, change.note.at),
             Action::ApplyPolicy(policy) => self.apply_policy(policy),
             Action::SetRetention(retention) => self.set_retention(*retention),
+            Action::SetReplication(replication) => self.set_replication(*replication),
             Action::SetAttributes(attributes) => self.set_attributes(attributes),
             Action::CreateTenant(tenant) => self.create_tenant(tenant),
             Action::DeleteTenant { tenant, changes } => {

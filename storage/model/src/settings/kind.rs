@@ -29,6 +29,8 @@ impl Kind {
     pub const POLICY: Self = Self::new("policy", "policy", Cluster("policy"));
     /// The retention of the cluster, which has a field of the state too.
     pub const RETENTION: Self = Self::new("retention", "retention", Cluster("retention"));
+    /// The number of replicas, which has a field of the state too.
+    pub const REPLICATION: Self = Self::new("replication", "replication", Cluster("replication"));
     /// The attribute rules.
     pub const RULES: Self = Self::new("rules", "rules", Cluster("rules"));
     /// The keys of the search index.
