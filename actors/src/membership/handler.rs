@@ -93,13 +93,14 @@ impl Admission {
                 Answer::Described(describe())
             }
             Ok(Request::Return { log_end, node, .. }) => self.answer_return(node, log_end).await,
-            Ok(Request::JournalEnds(_)) if from == Caller::Joining => {
+            Ok(Request::JournalEnds(_) | Request::Locate(_)) if from == Caller::Joining => {
                 Answer::Refused(refused(Reason::Invalid, "only members may ask"))
             }
             Ok(Request::JournalEnds(ends)) => match self.member.records_after(ends).await {
                 Some(shards) => Answer::JournalAhead(shards),
                 None => Answer::Refused(refused(Reason::Unavailable, "the journal is not open")),
             },
+            Ok(Request::Locate(asker)) => self.member.answer_locate(asker).await,
             Ok(Request::Join(join)) => match self.join(join).await {
                 Ok(joined) => Answer::Joined(joined),
                 Err(refusal) => {

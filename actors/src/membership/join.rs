@@ -1,5 +1,6 @@
 //! Asks members to accept a node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use crate::limits::{
 use crate::node::{StartError, start_error};
 
 /// Advice for an operator who has started a copy of a running node.
-const CLONED_DIRECTORY: &str = "this data directory is a copy of its directory. To add a node, run `spandrel node join ADDRESS` with an empty --data-dir; to move the node, stop it and then copy its directory again";
+pub(super) const CLONED_DIRECTORY: &str = "this data directory is a copy of its directory. To add a node, run `spandrel node join ADDRESS` with an empty --data-dir; to move the node, stop it and then copy its directory again";
 
 /// The response of one address.
 enum Reply {
@@ -118,7 +119,7 @@ fn check_addresses(addresses: &[String]) -> Result<(), StartError> {
 }
 
 /// The reason of an error, without the node's id, which is not known here.
-fn reason_of(error: LinkError) -> String {
+pub(super) fn reason_of(error: LinkError) -> String {
     match error {
         LinkError::Unreachable { reason, .. } => format!("cannot be reached: {reason}"),
         LinkError::NoAnswer { reason, .. } => format!("did not answer: {reason}"),
@@ -135,7 +136,7 @@ fn reason_of(error: LinkError) -> String {
 /// second cluster.
 pub(super) async fn check_return(
     link: &dyn Link,
-    addresses: Vec<&String>,
+    addresses: BTreeSet<&String>,
     survey: &Survey,
 ) -> Result<(), StartError> {
     let is_only_voter = survey.voters.iter().eq([&survey.node]);
@@ -182,7 +183,7 @@ async fn request_join(link: &dyn Link, address: &str, join: &Join, deadline_ms: 
             Reason::Unavailable => Reply::Unavailable(refused.message),
             _ => Reply::Refused(refused),
         },
-        Ok(Answer::Described(_) | Answer::JournalAhead(_)) => {
+        Ok(Answer::Described(_) | Answer::JournalAhead(_) | Answer::Located(..)) => {
             Reply::Unavailable("unexpected answer".to_owned())
         }
         Err(error) => Reply::Unavailable(format!("its answer cannot be read: {error}")),

@@ -1,6 +1,6 @@
 //! A node as a member of its cluster: its links, its part of the Raft group, its registration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
@@ -19,7 +19,7 @@ use spandrel_runtime::{Env, Shared, StartPhase, required_version};
 
 use super::handler::{MembershipHandler, describe};
 use super::join::{ask_to_join, check_membership, check_return};
-use super::message::{Answer, Join, Request};
+use super::message::{Answer, Join, Location, Request};
 use super::raft_link::{RaftHandler, RaftLink};
 use super::register::{Registration, register};
 use super::{NodeStart, PeerRouter};
@@ -117,7 +117,7 @@ impl Member {
         // The response of a member is newer than the state that this node stored before it stopped.
         let mut reachable = peers.clone();
         reachable.extend(origin.peers.clone());
-        link.set_peers(reachable);
+        link.set_peers(reachable.clone());
         let mut member = Self {
             settings,
             link: Arc::clone(link),
@@ -148,7 +148,12 @@ impl Member {
         let registered = async {
             member.refuse_older_nodes(founds, env).await?;
             router.set(PeerService::Membership, Arc::new(handler));
-            member.register(founds, env).await
+            let locating = member.clone().locate(options.start.addresses(), reachable);
+            tokio::select! {
+                biased;
+                registered = member.register(founds, env) => registered,
+                refusal = locating => Err(refusal),
+            }
         };
         match registered.await {
             Ok(()) => Ok(member),
@@ -245,6 +250,13 @@ impl Member {
 
     pub(crate) fn node(&self) -> NodeId {
         self.registration.node.node
+    }
+
+    pub(super) fn location(&self) -> Location {
+        Location {
+            node: self.node(),
+            address: self.registration.node.addresses.link.clone(),
+        }
     }
 
     /// Closes the settings and the links. The other nodes detect the silence.
@@ -373,12 +385,15 @@ async fn check_directory(
     let Ok(survey) = env.block(move || survey(disk.as_ref(), &dir)).await else {
         return Ok(LastWrites::default());
     };
-    if survey.state.nodes.len() > 1 {
-        // This includes the node's own earlier address, where the original of a clone listens.
-        let addresses = survey.state.nodes.values().map(|node| &node.addresses.link);
-        let others = addresses.filter(|link| !link.is_empty() && **link != options.addresses.link);
+    // This includes the node's own earlier address, where the original of a clone listens.
+    let stored = survey.state.nodes.values().map(|node| &node.addresses.link);
+    let stored = stored.filter(|_| survey.state.nodes.len() > 1);
+    // The cluster may have moved since the directory was copied.
+    let mut others = BTreeSet::from_iter(stored.chain(options.start.addresses()));
+    others.retain(|link| !link.is_empty() && **link != options.addresses.link);
+    if !others.is_empty() {
         let link = joining_link(env, start_ids).await?;
-        let checked = check_return(link.as_ref(), others.collect(), &survey).await;
+        let checked = check_return(link.as_ref(), others, &survey).await;
         link.close().await;
         checked?;
     }

@@ -66,6 +66,13 @@ pub(crate) struct Joined {
     pub(crate) members: Vec<(NodeId, String)>,
 }
 
+/// A member, and the link address that it advertises now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Location {
+    pub(crate) node: NodeId,
+    pub(crate) address: String,
+}
+
 /// The node was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refused {
@@ -85,6 +92,8 @@ pub(crate) enum Request {
     },
     /// Asks for the records after these, which are the last ones of each shard.
     JournalEnds(Vec<Lsn>),
+    /// Asks which node has an address, and whether the asking member runs elsewhere too.
+    Locate(Location),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +102,8 @@ pub(crate) enum Answer {
     Refused(Refused),
     Described(Description),
     JournalAhead(BTreeMap<ShardId, LaterRecords>),
+    /// The receiver, and the addresses that its settings have for the other members.
+    Located(Location, Vec<String>),
 }
 
 /// The bytes are not a valid message, or exceed a limit.
@@ -117,6 +128,18 @@ fn text(field: &'static str, value: String, most_bytes: usize) -> Result<String,
         return Err(wrong(field, reason));
     }
     Ok(value)
+}
+
+fn member_address(address: String) -> Result<String, MessageError> {
+    text("member's address", address, MAX_ADDRESS_BYTES)
+}
+
+fn check_members(count: usize) -> Result<(), MessageError> {
+    if count > MAX_NODES {
+        let reason = format!("{count} are over the limit of {MAX_NODES}");
+        return Err(wrong("members", reason));
+    }
+    Ok(())
 }
 
 fn shard_count(field: &'static str, shards: u32) -> Result<u16, MessageError> {
@@ -155,6 +178,25 @@ impl Description {
     }
 }
 
+impl Location {
+    fn encode(self) -> wire::Member {
+        wire::Member {
+            node: self.node.0,
+            link_address: self.address,
+        }
+    }
+
+    fn decode(member: wire::Member) -> Result<Self, MessageError> {
+        if member.node == 0 {
+            return Err(wrong("location", "it names no node"));
+        }
+        Ok(Self {
+            node: NodeId(member.node),
+            address: member_address(member.link_address)?,
+        })
+    }
+}
+
 impl Request {
     pub(crate) fn encode(&self) -> Bytes {
         let body = match self {
@@ -171,6 +213,7 @@ impl Request {
             Self::JournalEnds(ends) => WireRequest::JournalEnds(wire::JournalEnds {
                 last: ends.iter().map(|lsn| lsn.0).collect(),
             }),
+            Self::Locate(asker) => WireRequest::Locate(asker.clone().encode()),
             Self::Join(join) => WireRequest::Join(wire::JoinRequest {
                 disk_id: join.disk_id,
                 addresses: Some(wire::Addresses {
@@ -212,6 +255,7 @@ impl Request {
                 shard_count("journal ends", u32::try_from(ends.last.len()).unwrap_or(0))?;
                 return Ok(Self::JournalEnds(ends.last.into_iter().map(Lsn).collect()));
             }
+            Some(WireRequest::Locate(asker)) => return Location::decode(asker).map(Self::Locate),
             None => return Err(wrong("message", "unknown request")),
         };
         let program = Description::decode(
@@ -276,6 +320,10 @@ impl Answer {
                     shards: shards.collect(),
                 })
             }
+            Self::Located(receiver, others) => Body::Location(wire::Location {
+                receiver: Some(receiver.encode()),
+                others,
+            }),
             Self::Described(description) => Body::Description(wire::Description {
                 program_version: description.program_version,
                 oldest_protocol: description.protocols.oldest,
@@ -307,6 +355,12 @@ impl Answer {
                 let shards = ahead.shards.into_iter().map(later_records);
                 shards.collect::<Result<_, _>>().map(Self::JournalAhead)
             }
+            Some(Body::Location(location)) => {
+                check_members(location.others.len())?;
+                let receiver = Location::decode(location.receiver.unwrap_or_default())?;
+                let others = location.others.into_iter().map(member_address);
+                Ok(Self::Located(receiver, others.collect::<Result<_, _>>()?))
+            }
             None => Err(wrong("message", "unknown answer")),
         }
     }
@@ -317,14 +371,9 @@ impl Joined {
         if joined.cluster_id == 0 || joined.node == 0 {
             return Err(wrong("join answer", "it names no cluster or no node"));
         }
-        if joined.members.len() > MAX_NODES {
-            let reason = format!("{} are over the limit of {MAX_NODES}", joined.members.len());
-            return Err(wrong("members", reason));
-        }
-        let member = |member: wire::Member| {
-            let address = text("member's address", member.link_address, MAX_ADDRESS_BYTES)?;
-            Ok((NodeId(member.node), address))
-        };
+        check_members(joined.members.len())?;
+        let member =
+            |member: wire::Member| Ok((NodeId(member.node), member_address(member.link_address)?));
         Ok(Self {
             cluster_id: joined.cluster_id,
             node: NodeId(joined.node),
@@ -377,7 +426,8 @@ mod tests {
         #[test]
         fn requests_round_trip(join in join(), log_end: u64, cluster_id: u64) {
             let returning = Request::Return { log_end, cluster_id, node: NodeId(3) };
-            for request in [Request::Join(join), returning, Request::JournalEnds(vec![Lsn(log_end); 4])] {
+            let locate = Request::Locate(Location { node: NodeId(3), address: join.addresses.link.clone() });
+            for request in [Request::Join(join), returning, locate, Request::JournalEnds(vec![Lsn(log_end); 4])] {
                 prop_assert_eq!(Request::decode(request.encode()).unwrap(), request);
             }
         }
@@ -387,7 +437,9 @@ mod tests {
             let members = members.into_iter().map(|(node, address)| (NodeId(node), address));
             let joined = Joined { cluster_id, node: NodeId(node), shards: 64, members: members.collect() };
             let refused = Refused { reason: Reason::Version, message: "older".to_owned() };
-            for answer in [Answer::Joined(joined), Answer::Refused(refused)] {
+            let others = joined.members.iter().map(|(_, address)| address.clone()).collect();
+            let located = Answer::Located(Location { node: NodeId(node), address: "a:1".to_owned() }, others);
+            for answer in [Answer::Joined(joined), located, Answer::Refused(refused)] {
                 prop_assert_eq!(Answer::decode(answer.clone().encode()).unwrap(), answer);
             }
         }

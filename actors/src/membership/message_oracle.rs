@@ -19,7 +19,10 @@ pub fn check_any(bytes: &[u8]) {
                 check_join(&join);
                 Request::Join(as_encoded(join))
             }
-            Request::Describe | Request::Return { .. } | Request::JournalEnds(_) => request,
+            Request::Describe
+            | Request::Return { .. }
+            | Request::JournalEnds(_)
+            | Request::Locate(_) => request,
         };
         assert_eq!(again, Ok(encoded));
     }
@@ -81,6 +84,11 @@ fn check_answer(answer: &Answer) {
         }
         Answer::Refused(refused) => assert!(refused.message.len() <= MAX_REASON_BYTES),
         Answer::JournalAhead(shards) => assert!(shards.len() <= MAX_SHARDS.into()),
+        Answer::Located(receiver, others) => {
+            assert!(receiver.node.0 != 0 && others.len() <= MAX_NODES);
+            let mut addresses = others.iter().chain([&receiver.address]);
+            assert!(addresses.all(|address| address.len() <= MAX_ADDRESS_BYTES));
+        }
         Answer::Described(program) => {
             assert!(program.program_version.len() <= MAX_VERSION_BYTES);
             assert!(program.protocols.oldest <= program.protocols.newest);

@@ -9,6 +9,7 @@ mod contact;
 mod handler;
 mod join;
 mod journals;
+mod locate;
 mod member;
 mod message;
 #[cfg(any(test, feature = "testing"))]

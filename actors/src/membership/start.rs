@@ -26,3 +26,13 @@ pub enum NodeStart {
         expected_shards: Option<u16>,
     },
 }
+
+impl NodeStart {
+    /// The addresses of members that the operator has named.
+    pub(super) fn addresses(&self) -> &[String] {
+        match self {
+            Self::Join { addresses, .. } => addresses,
+            Self::Found | Self::FromCold { .. } => &[],
+        }
+    }
+}

@@ -3,6 +3,7 @@
 mod clock_leap;
 mod directory;
 mod lost_blocks;
+mod new_addresses;
 mod outages;
 mod uneven_disks;
 mod very_late;

@@ -14,7 +14,7 @@ use crate::support::members::{Cluster, address, join_at, stop_all, until};
 use crate::support::{TestNode, pass, span};
 
 /// A cluster at rest that has the traces 1 to 12.
-async fn running<const N: usize>(replication: u8) -> (Cluster, [TestNode; N]) {
+pub(super) async fn running<const N: usize>(replication: u8) -> (Cluster, [TestNode; N]) {
     let disks = (1..=N as u64).map(|number| (number, SimulatedDisk::new(number)));
     let cluster = Cluster {
         replication,
@@ -30,7 +30,7 @@ async fn running<const N: usize>(replication: u8) -> (Cluster, [TestNode; N]) {
     (cluster, nodes.try_into().ok().unwrap())
 }
 
-async fn settle(asked: &TestNode) {
+pub(super) async fn settle(asked: &TestNode) {
     pass(8).await;
     until(&asked.node, |view| {
         view.lacking.is_empty() && view.lacking_copies == 0
@@ -38,13 +38,13 @@ async fn settle(asked: &TestNode) {
     .await;
 }
 
-async fn send(node: &TestNode, traces: Range<u8>) {
+pub(super) async fn send(node: &TestNode, traces: Range<u8>) {
     let spans: Vec<_> = traces.map(|trace| span(trace, 1, 0)).collect();
     node.send(&TenantId::default(), &spans).await;
 }
 
 /// The number of traces in a complete search.
-async fn found(node: &TestNode) -> usize {
+pub(super) async fn found(node: &TestNode) -> usize {
     node.search(&TenantId::default(), SearchFilter::default())
         .await
         .len()

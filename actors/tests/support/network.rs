@@ -1,5 +1,6 @@
 //! Links in memory between the nodes of a test; each node can be disconnected. A call reaches the node that listens at
-//! the address, even if another one did before.
+//! the address, even if another one did before. As a session carries calls in both directions, a node also reaches one
+//! that dials it from a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +42,8 @@ const MAX_RECORDED: usize = 64;
 struct Attached {
     identity: LinkIdentity,
     handler: Arc<dyn PeerHandler>,
+    /// The addresses that it dials.
+    dialled: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
 impl Attached {
@@ -164,8 +167,14 @@ impl LinkFactory for MemoryLinks {
         handler: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError> {
         let address = self.address.clone();
+        let addresses = Arc::default();
         if identity.node.is_some() {
-            let attached = Attached { identity, handler };
+            let dialled = Arc::clone(&addresses);
+            let attached = Attached {
+                identity,
+                handler,
+                dialled,
+            };
             let mut nodes = self.network.nodes.lock();
             if nodes.insert(address.clone(), attached).is_some() {
                 let reason = format!("{address} is taken");
@@ -176,7 +185,7 @@ impl LinkFactory for MemoryLinks {
             network: Arc::clone(&self.network),
             address,
             identity,
-            addresses: Mutex::default(),
+            addresses,
             peers: watch::Sender::new(Arc::default()),
         });
         let pinging = Arc::clone(&inner);
@@ -194,11 +203,28 @@ struct Inner {
     network: Arc<Network>,
     address: String,
     identity: LinkIdentity,
-    addresses: Mutex<BTreeMap<NodeId, String>>,
+    addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     peers: watch::Sender<Peers>,
 }
 
 impl Inner {
+    /// The address of a peer: the `known` one, unless the peer is not there and dials this node from another.
+    fn route(&self, to: NodeId, known: String) -> String {
+        let nodes = self.network.nodes.lock();
+        let is_peer = |peer: &Attached| {
+            (peer.identity.cluster_id, peer.identity.node) == (self.identity.cluster_id, Some(to))
+        };
+        if nodes.get(&known).is_some_and(is_peer) {
+            return known;
+        }
+        let dials = |peer: &Attached| {
+            let own = self.identity.node;
+            own.is_some_and(|own| peer.dialled.lock().get(&own) == Some(&self.address))
+        };
+        let moved = nodes.iter().find(|(_, peer)| is_peer(peer) && dials(peer));
+        moved.map_or(known, |(address, _)| address.clone())
+    }
+
     /// Updates the state of all peers: an address may have its node, another one, or none.
     fn ping(&self) {
         let addresses = self.addresses.lock().clone();
@@ -206,6 +232,7 @@ impl Inner {
         let now = Instant::now();
         let mut after = BTreeMap::new();
         for (id, address) in addresses {
+            let address = self.route(id, address);
             let known = before.get(&id).copied().unwrap_or(Reachability {
                 connected: false,
                 last_heard: now,
@@ -298,6 +325,7 @@ impl Link for MemoryLink {
             let reason = "it is not known here".to_owned();
             return Err(LinkError::Unreachable { to, reason });
         };
+        let address = self.inner.route(to, address);
         let asked = self
             .inner
             .ask(to, &address, service, class, request, deadline);

@@ -285,7 +285,14 @@ impl Connector {
             let known = hello.node.and_then(|node| peer_table.address(node));
             let host = host_of(known.unwrap_or(&hello.address));
             if !certificate.names_host(host) {
-                return Err(format!("the certificate does not name the host `{host}`"));
+                let advice = if host == host_of(&hello.address) {
+                    ""
+                } else {
+                    ": a node that moves needs a certificate for its old host and its new one"
+                };
+                return Err(format!(
+                    "the certificate does not name the host `{host}`{advice}"
+                ));
             }
         }
         drop(peer_table);
