@@ -27,6 +27,7 @@ mod founding;
 pub mod host_port;
 pub mod hub_links;
 pub mod key_file;
+mod link_expiry;
 pub mod link_streams;
 mod listener;
 mod local_token;

@@ -82,7 +82,7 @@ impl Node {
 
 /// An address below the range from which the system picks ports, because any connection could take one of those before
 /// the node listens. Concurrent test processes start at different ports.
-fn free_addr() -> String {
+pub(crate) fn free_addr() -> String {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let next = || {
         let step = std::process::id() % 40 * 100 + TAKEN.fetch_add(1, Ordering::Relaxed);
@@ -116,7 +116,7 @@ pub(crate) fn fails(command: &mut Command) -> String {
 }
 
 /// The status and the whole answer to a request such as `GET /metrics`, with one more header.
-fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
+pub(crate) fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(addr).unwrap();
     let empty = "content-type: application/x-protobuf\r\ncontent-length: 0";
     let request = format!("{request} HTTP/1.0\r\nhost: {addr}\r\n{header}\r\n{empty}\r\n\r\n");

@@ -14,6 +14,7 @@ mod doctor;
 mod documents;
 mod explain;
 mod exporters;
+mod link_certificates;
 mod policies;
 mod searching;
 mod services;

@@ -411,6 +411,19 @@ tests:
             exp_annotations:
               summary: "The clock of a has leapt by more than a day, so expiry is paused. Correct the clock, or confirm it with `spandrel retention resume`."
 
+  - name: a certificate between nodes expires
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_link_certificate_expiry_seconds{node="a", certificate="node"}', values: 259200x65}
+      - {series: 'spandrel_link_certificate_expiry_seconds{node="a", certificate="authority"}', values: 8640000x65}
+    alert_rule_test:
+      - alertname: SpandrelLinkCertificateExpires
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a, certificate: node}
+            exp_annotations:
+              summary: "Renew the node certificate in --link-tls-dir of a, and restart the node: it expires in 3d 0h 0m 0s."
+
   - name: a certificate and a token expire
     interval: 1m
     input_series:

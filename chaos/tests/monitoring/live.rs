@@ -6,7 +6,9 @@ use std::path::Path;
 use serde_json::Value;
 use spandrel_api::client::SearchParameters;
 use spandrel_chaos::limits::{DECIDED_DEADLINE, SETTLE_DEADLINE};
-use spandrel_chaos::node_process::{MachineOptions, NodeOptions, NodeProcess, Role};
+use spandrel_chaos::node_process::{
+    ClockKind, MachineOptions, NodeOptions, NodeProcess, Role, program,
+};
 use spandrel_chaos::observe::wait_until;
 use spandrel_test_spans::{int, text};
 
@@ -19,13 +21,12 @@ policies: [{name: errors, type: status_code, status_codes: [ERROR]}]";
 /// Keys that differ only in what the text format must escape.
 const ODD_KEYS: [&str; 4] = ["a\"", "a\\\"", "a\\\n", "a\\\\"];
 
-/// The second node has a certificate, since only then does it report an expiry.
+/// The links and the second node's ports have certificates, since only then is their expiry reported.
 async fn start_nodes(certificates: &Path) -> [NodeProcess; 2] {
-    let east = ["--zone=east", "--shards=4", "--replication=2"];
-    let east = NodeProcess::start(&east, Some(POLICY)).await.unwrap();
+    let binary = program(ClockKind::default()).unwrap();
     let dir = certificates.display();
     let (authority, out) = (format!("--dir={dir}/ca"), format!("--out={dir}/node"));
-    run(east.binary(), &["cluster", "ca", "init", &authority]).await;
+    run(&binary, &["cluster", "ca", "init", &authority]).await;
     let issue = [
         "cluster",
         "ca",
@@ -34,11 +35,15 @@ async fn start_nodes(certificates: &Path) -> [NodeProcess; 2] {
         "--host=127.0.0.1",
         &out,
     ];
-    run(east.binary(), &issue).await;
+    run(&binary, &issue).await;
+    let links = format!("--link-tls-dir={dir}/node");
+    let east = ["--zone=east", "--shards=4", "--replication=2", &links];
+    let east = NodeProcess::start(&east, Some(POLICY)).await.unwrap();
     let west = NodeProcess::start_as(NodeOptions {
         role: Role::Joins(vec![east.advertised()]),
         arguments: &[
             "--zone=west",
+            &links,
             &format!("--tls-cert={dir}/node/node.pem"),
             &format!("--tls-key={dir}/node/node.key"),
         ],

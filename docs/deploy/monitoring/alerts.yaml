@@ -217,6 +217,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Renew the certificate of {{ $labels.node }}: it expires in {{ $value | humanizeDuration }}."
+      - alert: SpandrelLinkCertificateExpires
+        expr: spandrel_link_certificate_expiry_seconds < 30 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Renew the {{ $labels.certificate }} certificate in --link-tls-dir of {{ $labels.node }}, and restart the node:
+            it expires in {{ $value | humanizeDuration }}.
       - alert: SpandrelExpiryPaused
         expr: spandrel_expiry_paused == 1
         for: 1m

@@ -34,6 +34,7 @@ use crate::demo::{self, DemoOptions};
 use crate::exporter::Exporter;
 use crate::founding::Founding;
 use crate::hub_links::HubLinks;
+use crate::link_expiry::LinkExpiry;
 use crate::local_token::LocalToken;
 use crate::store::ObjectStores;
 use crate::text_file;
@@ -70,6 +71,10 @@ pub async fn run(
         tracing::warn!(%error, "the limit of open files cannot be raised");
     }
     let metrics = Exporter::install(&options)?;
+    // Before the node starts, because with an expired certificate it waits for the others in vain.
+    if let Some(expiry) = LinkExpiry::read(&options) {
+        tokio::spawn(expiry.report(Arc::clone(&clock)));
+    }
     let certificate = CertificateFiles::open(&options)?;
     let tls = certificate.as_ref().map(|files| Arc::clone(&files.tls));
     let listeners = Listeners {
