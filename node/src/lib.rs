@@ -7,7 +7,7 @@
 //! - Text from spans is hostile. Everything that reaches a terminal is escaped first (`waterfall::escape`).
 //!
 //! [`config`] turns flags, environment, file and defaults into one typed value, checked once. [`commands`] has a file
-//! for each command; `node_start.rs` composes the server. [`program`] gets its clock as an argument:
+//! for each command; `node/start.rs` composes the server. [`program`] gets its clock as an argument:
 //! `examples/shifted_clock.rs` is the same program with a clock that the chaos runner shifts.
 //!
 //! `tests/architecture` checks rules of the whole repository, such as the direction of imports and the length of

@@ -23,10 +23,10 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<()> {
 
 fn checked(args: NodeArgs) -> anyhow::Result<String> {
     let options = options(args)?;
-    super::node_start::founding_policy(&options)?;
+    super::node::start::founding_policy(&options)?;
     CertificateFiles::open(&options)?;
     link_streams::configured_tls(&options)?;
-    super::node_join::secret(&options)?;
+    super::node::join::secret(&options)?;
     let mut settings = options.as_settings();
     if let Err(error) = Retention(options.retention_seconds).check_for(options.shards) {
         if options.given_seeds.contains(&"retention") {

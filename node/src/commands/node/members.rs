@@ -8,8 +8,8 @@ use spandrel_api::dto::{ClusterNode, ClusterResponse, CriticalZone, LostMajority
 use spandrel_api::time::format_second;
 use spandrel_model::amount::{counted, format_rounded_size};
 
-use super::{connect, print_json};
 use crate::cli::ClientArgs;
+use crate::commands::{connect, print_json};
 use crate::output::{print, table};
 use crate::waterfall::escape;
 

@@ -6,8 +6,9 @@ use anyhow::{Context, bail, ensure};
 use spandrel_actors::membership::{JoinSecret, NodeStart};
 use spandrel_runtime::Clock;
 
-use super::{config, node_start};
+use super::start;
 use crate::cli::JoinArgs;
+use crate::commands::config;
 use crate::config::NodeStartOptions;
 use crate::host_port::HostPort;
 use crate::text_file;
@@ -37,11 +38,11 @@ pub async fn run(args: JoinArgs, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
         token: args.join_token.as_deref().map(JoinSecret::from_text),
         expected_shards: expected_shards.then_some(options.shards),
     };
-    node_start::run(options, start, clock).await
+    start::run(options, start, clock).await
 }
 
 /// Reads the secret of `--join-secret-file`.
-pub(super) fn secret(options: &NodeStartOptions) -> anyhow::Result<Option<JoinSecret>> {
+pub(crate) fn secret(options: &NodeStartOptions) -> anyhow::Result<Option<JoinSecret>> {
     let Some(path) = &options.join_secret_file else {
         return Ok(None);
     };

@@ -235,7 +235,7 @@ async fn listen(addr: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
 }
 
 /// Reads and checks the policy with which a cluster is founded.
-pub(super) fn founding_policy(options: &NodeStartOptions) -> anyhow::Result<String> {
+pub(crate) fn founding_policy(options: &NodeStartOptions) -> anyhow::Result<String> {
     let policy_yaml = match (&options.policy, options.keep_all) {
         (Some(path), _) => text_file::read(path)
             .with_context(|| format!("the policy file {} cannot be read", path.display()))?,
@@ -270,7 +270,7 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
         start,
         // On loopback, only processes on this machine can connect.
         require_join_token: !options.link_addr.ip().is_loopback(),
-        join_secret: super::node_join::secret(options)?,
+        join_secret: super::join::secret(options)?,
         seed: ClusterSeed {
             cluster_id: random.next_u64().max(1),
             routing_key: random.next_u64(),

@@ -1,5 +1,10 @@
 //! `spandrel node`.
 
+pub mod join;
+pub mod members;
+pub mod recover;
+pub mod start;
+
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +18,7 @@ use spandrel_runtime::Clock;
 use spandrel_storage::disk::RealDisk;
 
 use super::scope::{NO_TENANT, SHOW_TENANT, Scope};
-use super::{config, connect, node_join, node_recover, node_start, nodes, print_json};
+use super::{config, connect, print_json};
 use crate::cli::NodeCommand;
 use crate::data_dir::LockedDirectory;
 use crate::waterfall::escape;
@@ -39,21 +44,21 @@ impl NodeCommand {
 pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let (watch, args) = match command {
         NodeCommand::Start(args) => {
-            let start = node_start::how(&args)?;
+            let start = start::how(&args)?;
             let options = config::options(args.node)?;
             if start == NodeStart::Found && !settings_dir(&options.data_dir).exists() {
                 config::check_founding_retention(&options)?;
             }
-            return node_start::run(options, start, clock).await;
+            return start::run(options, start, clock).await;
         }
-        NodeCommand::Join(args) => return node_join::run(*args, clock).await,
-        NodeCommand::Leave(client) => return nodes::leave(&client).await,
+        NodeCommand::Join(args) => return join::run(*args, clock).await,
+        NodeCommand::Leave(client) => return members::leave(&client).await,
         NodeCommand::Remove {
             node,
             i_accept_loss,
             client,
-        } => return nodes::remove(node, i_accept_loss, &client).await,
-        NodeCommand::Recover(args) => return node_recover::run(&args),
+        } => return members::remove(node, i_accept_loss, &client).await,
+        NodeCommand::Recover(args) => return recover::run(&args),
         NodeCommand::RestoreSettings {
             data_dir,
             i_accept_loss,
@@ -61,7 +66,7 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
         NodeCommand::Repair {
             i_accept_loss,
             client,
-        } => return nodes::repair(i_accept_loss, &client).await,
+        } => return members::repair(i_accept_loss, &client).await,
         NodeCommand::Status { watch, client } => (watch, client),
     };
     let client = connect(&args).await?;
@@ -70,7 +75,7 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
         if args.json {
             print_json(&serde_json::json!({"cluster": cluster, "node": status}))?;
         } else {
-            let shown = nodes::render(&cluster);
+            let shown = members::render(&cluster);
             crate::output::print(&format!("{shown}\n{}", render(&status)))?;
         }
         if !watch {
