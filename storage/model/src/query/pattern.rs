@@ -1,5 +1,7 @@
 //! Regular expressions of queries.
 
+use std::sync::Arc;
+
 use memchr::memmem::Finder;
 use regex::Regex;
 use regex_syntax::hir::literal::{Extractor, Literal};
@@ -12,11 +14,11 @@ use crate::re2;
 /// A regular expression in the syntax of RE2. It must match a whole text, and `.` matches a newline too.
 #[derive(Debug, Clone)]
 pub struct Pattern {
-    source: String,
+    source: Box<str>,
     regex: Regex,
     /// The text of a pattern such as `.*text.*`, which is found several times as fast without the automaton.
     part: Option<Box<Finder<'static>>>,
-    literals: Option<Vec<String>>,
+    literals: Option<Arc<[String]>>,
 }
 
 /// Why a text is no [`Pattern`].
@@ -46,10 +48,10 @@ impl Pattern {
             .and_then(|it| it.strip_suffix(".*"));
         let part = part.filter(|it| regex::escape(it) == *it);
         Ok(Self {
-            source: source.to_owned(),
+            source: source.into(),
             part: part.map(|it| Box::new(Finder::new(it).into_owned())),
             regex: compile(&format!("^(?s:{translated})$"))?,
-            literals: literals(&translated),
+            literals: literals(&translated).map(Arc::from),
         })
     }
 
@@ -71,7 +73,7 @@ impl Pattern {
     /// A few texts among which are all that match, if the pattern is as plain as `a|b`.
     #[must_use]
     pub fn literals(&self) -> Option<Vec<String>> {
-        self.literals.clone()
+        self.literals.as_deref().map(Vec::from)
     }
 }
 

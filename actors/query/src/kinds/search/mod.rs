@@ -383,7 +383,7 @@ mod tests {
     }
 
     fn add(progress: &mut Progress, reply: Reply<FoundPage>) -> bool {
-        progress.add(vec![reply], 5, &|_| ShardId(0))
+        progress.add((vec![reply], &BTreeSet::new()), 5, &|_| ShardId(0))
     }
 
     #[test]

@@ -54,9 +54,10 @@ pub(super) async fn wait(
             )
         })));
     }
-    let places = match progress.places.iter().any(|place| place.node.is_none()) {
-        true => "any node or in the cold store",
-        false => "any node",
+    let places = if progress.places.iter().any(|place| place.node.is_none()) {
+        "any node or in the cold store"
+    } else {
+        "any node"
     };
     let text = match erased {
         Some((tenant, 0)) => format!(
