@@ -343,16 +343,8 @@ fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
     out
 }
 
-/// Takes the place of the line which says that a node may be stopped.
-fn only_replica(view: &ClusterResponse) -> String {
-    let remedy = match view.nodes.len() {
-        1 => "",
-        _ => "; `spandrel replication set 2` adds another",
-    };
-    format!(
-        "replicas    only 1 of each shard, which is unavailable while its node is stopped{remedy}\n"
-    )
-}
+/// Follows the line which otherwise says that a node may be stopped. That line stays, because scripts wait for it.
+const ONLY_COPY: &str = "ONLY COPY   a shard is unavailable while its node is stopped; `spandrel replication set 2` adds a replica\n";
 
 /// The shards with too few replicas and the pieces of older data with too few copies, one line per kind.
 fn lacking(view: &ClusterResponse) -> String {
@@ -374,12 +366,10 @@ fn lacking(view: &ClusterResponse) -> String {
             or_zones(view)
         ),
     };
-    if view.lacking.is_empty() && wanted == 1 {
-        return only_replica(view) + &older;
-    }
     if view.lacking.is_empty() {
         let enough = format!("replicas    all {} shards have {wanted}\n", view.shards);
-        return enough + &older;
+        let is_only_copy = wanted == 1 && view.nodes.len() > 1;
+        return enough + if is_only_copy { ONLY_COPY } else { "" } + &older;
     }
     let numbers = |waits: bool| {
         let some = view.lacking.iter().filter(|one| (one.copies == 0) == waits);
@@ -516,11 +506,11 @@ mod tests {
     }
 
     #[test]
-    fn with_one_replica_nothing_is_called_safe() {
+    fn one_replica_gets_a_warning_below_the_line_that_scripts_wait_for() {
         let mut view = view();
         (view.replication, view.effective_replication) = (1, 1);
         let shown = render(&view);
-        assert!(!shown.contains("replicas    all"), "{shown}");
+        assert!(shown.contains("shards have 1\nONLY COPY"), "{shown}");
         assert!(shown.contains("replication set 2"), "{shown}");
     }
 
