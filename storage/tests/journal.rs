@@ -369,6 +369,40 @@ fn a_walk_for_drops_skips_frames_with_only_first_keeps() {
 }
 
 #[test]
+fn a_narrowed_walk_reads_only_frames_near_those_with_such_starts() {
+    let (dir, mut numbers) = (tempfile::tempdir().unwrap(), Numbers(3));
+    let journal = open(dir.path(), JournalOptions::default());
+    let mut builder = FrameBuilder::new(1).unwrap();
+    for lsn in 1..=160 {
+        // The last frame drops a trace that has come late.
+        let record = VerdictRecord {
+            start: UnixNanos(NOW - 200 * SECOND + if lsn == 160 { 41 } else { lsn } * SECOND),
+            end: UnixNanos(NOW),
+            ..dropped(&mut numbers, "default", 1)
+        };
+        builder
+            .push_verdicts(ShardId(0), Term(1), Lsn(lsn), &[record])
+            .unwrap();
+        journal
+            .commit(&[builder.finish().unwrap()], UnixNanos(NOW))
+            .unwrap();
+    }
+    let walked = |journal: &Journal| {
+        let mut walk = journal.walk_drops_back();
+        walk.narrow_to(UnixNanos(NOW - 160 * SECOND)..=UnixNanos(NOW - 158 * SECOND));
+        Vec::from_iter(walk.map(|item| item.unwrap().0.0))
+    };
+    let found = walked(&journal);
+    assert!([40, 41, 42, 160].iter().all(|id| found.contains(id)));
+    assert!(found.len() <= 32, "{found:?}");
+    drop(journal);
+
+    let journal = open(dir.path(), JournalOptions::default());
+    assert_eq!(walked(&journal).len(), 160);
+    assert_eq!(walked(&journal), found);
+}
+
+#[test]
 fn a_backward_walk_returns_the_frames_in_reverse_order() {
     let dir = tempfile::tempdir().unwrap();
     let mut numbers = Numbers(3);

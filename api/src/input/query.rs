@@ -93,7 +93,7 @@ declare! {
         cursor: Option<String> = "cursor", Kind::Text;
         /// By default `newest`.
         order: SearchOrder = "order", Kind::Choice(&["newest", "slowest"]), order;
-        /// Adds dropped traces from the newest 1 GiB of the journal. The receipt names a part of the range whose dropped
+        /// Adds the dropped traces that the journal has. The receipt names a part of the range whose dropped
         /// traces have expired.
         include_dropped: bool = "include", Kind::Choice(&["dropped"]), includes_dropped;
         /// The spans that `spanSets` shows of each set; by default 3 with `q` or `text`, and otherwise none.

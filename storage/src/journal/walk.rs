@@ -1,7 +1,10 @@
 //! Iterates over the journal's frames, reading each one once: forward for replay and for building pages, backward to
 //! find the newest records.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+use spandrel_model::ids::UnixNanos;
 
 use super::error::JournalError;
 use super::frame::Frame;
@@ -25,6 +28,7 @@ pub struct Walk<'a> {
     after: Option<FrameId>,
     ahead: std::vec::IntoIter<FrameId>,
     wanted: Wanted,
+    dropped_starts: Option<RangeInclusive<UnixNanos>>,
     newest_first: bool,
     /// Number of frames to skip before the next one, and after each one.
     skip: usize,
@@ -40,6 +44,7 @@ impl Journal {
             after,
             ahead: Vec::new().into_iter(),
             wanted: Wanted::All,
+            dropped_starts: None,
             newest_first: false,
             skip: 0,
             stride: 1,
@@ -116,6 +121,18 @@ impl Walk<'_> {
         Self { after, ..self }
     }
 
+    /// From now on, skips the frames that are known to drop no trace with such a start.
+    pub fn narrow_to(&mut self, dropped_starts: RangeInclusive<UnixNanos>) {
+        self.dropped_starts = Some(dropped_starts);
+    }
+
+    fn is_outside(&self, id: FrameId) -> bool {
+        self.dropped_starts.as_ref().is_some_and(|starts| {
+            let slice = self.journal.slice_of(id);
+            slice.is_some_and(|slice| slice.state.read().lacks_drops(id, starts))
+        })
+    }
+
     /// Restricts the walk to every `of`-th frame, starting with number `number` (from 0), so that `of` parallel walks
     /// read all frames together. Nothing may be trimmed meanwhile.
     #[must_use]
@@ -148,7 +165,7 @@ impl Iterator for Walk<'_> {
         loop {
             let id = self.next_id()?;
             self.after = Some(id);
-            if !self.journal.may_hold(id, self.wanted) {
+            if self.is_outside(id) || !self.journal.may_hold(id, self.wanted) {
                 continue;
             }
             if self.skip > 0 {

@@ -39,6 +39,8 @@ pub(crate) struct VerdictKey {
     pub(crate) trace_id: TraceId,
     /// The verdict is a drop, or may replace one.
     pub(crate) concerns_drop: bool,
+    /// The start of the trace, if the verdict is a drop.
+    pub(crate) dropped_start: Option<UnixNanos>,
 }
 
 impl VerdictKey {
@@ -48,6 +50,7 @@ impl VerdictKey {
             tenant: verdict.tenant.clone(),
             trace_id: verdict.trace_id,
             concerns_drop: verdict.verdict == Verdict::Drop || kind.may_replace(verdict),
+            dropped_start: (verdict.verdict == Verdict::Drop).then_some(verdict.start),
         }
     }
 }

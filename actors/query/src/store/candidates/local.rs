@@ -18,7 +18,9 @@ use tokio::time::Instant;
 use super::planned::PlannedSearch;
 use super::{Batch, Candidate, Origin};
 use crate::coverage::{Fault, Gap};
-use crate::limits::{MAX_SHARD_CANDIDATES, MAX_STORED_CANDIDATES, SIFTED_TOGETHER, STEP_TRACES};
+use crate::limits::{
+    MAX_DROPPED_PLACES, MAX_SHARD_CANDIDATES, MAX_STORED_CANDIDATES, SIFTED_TOGETHER, STEP_TRACES,
+};
 use crate::store::Store;
 use crate::store::blocks::columns::{ColumnScan, StoredRound, candidates_among};
 use crate::store::blocks::sift::sift;
@@ -52,6 +54,8 @@ pub(crate) struct LocalCandidates {
     shard_candidates: usize,
     /// How many candidates a round takes from the blocks.
     stored_candidates: usize,
+    /// How many dropped traces a round takes. The spans of neighbours lie in the same frames, which each round reads anew.
+    dropped_candidates: usize,
     seen: BTreeSet<TraceId>,
     /// New segments of the index have terms for the condition that drives the search. That changes its speed, never its results.
     is_indexed: bool,
@@ -90,6 +94,7 @@ impl LocalCandidates {
                 cursor: request.cursor,
                 shard_candidates: request.limit + ROUND_SPARE,
                 stored_candidates: request.limit + ROUND_SPARE,
+                dropped_candidates: request.limit + ROUND_SPARE,
                 seen: BTreeSet::new(),
                 is_indexed,
                 columns: None,
@@ -180,13 +185,14 @@ impl LocalCandidates {
                 request: &request,
                 view: &view,
                 cursor: self.cursor,
-                limit: request.limit + ROUND_SPARE,
+                limit: self.dropped_candidates,
                 walk_deadline: store.after_percent(WALK_TIME_PERCENT),
                 deadline,
             };
             let dropped;
             (dropped, in_time) = self.dropped.next(&round)?;
             batches.push(dropped);
+            self.dropped_candidates = (round.limit * ROUND_GROWTH).min(MAX_DROPPED_PLACES);
         }
         let stored = self.add_stored(store, &mut batches)?;
         self.stopped = (!in_time || stored == StoredRound::OutOfTime).then_some(Gap::Time);

@@ -1,14 +1,15 @@
-//! Finds dropped traces by their verdicts in the journal, which a search reads once, newest first. Traces that a shard
-//! holds again because of late spans come from the shard.
+//! Finds dropped traces by their verdicts in the journal. A search reads the frames that drop traces with the starts that
+//! come next. Traces that a shard holds again because of late spans come from the shard.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, TraceId};
-use spandrel_model::search::{Cursor, TraceState};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, TraceId, UnixNanos};
+use spandrel_model::search::{Cursor, SearchOrder, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_raft::state::HolderKey;
@@ -62,7 +63,7 @@ pub(crate) struct DroppedScan {
     /// The newest frame that was read.
     newest: Option<FrameId>,
     has_walked: bool,
-    /// Raw bytes of the frames read.
+    /// Raw bytes of the frames read since the last walk back.
     bytes: u64,
 }
 
@@ -74,7 +75,7 @@ pub(crate) struct DroppedRound<'a> {
     pub(crate) view: &'a DroppedView,
     pub(crate) cursor: Option<Cursor>,
     pub(crate) limit: usize,
-    /// When the walk ends. Drops found by then are still returned.
+    /// When the first walk ends. Drops found by then are still returned.
     pub(crate) walk_deadline: Instant,
     /// When the lookup of places ends.
     pub(crate) deadline: Instant,
@@ -88,16 +89,17 @@ impl DroppedScan {
         if let Some(ids) = &round.request.plan.ids {
             self.look_up(round, ids)?;
         } else if !self.has_walked || (self.is_cut && self.places.is_empty()) {
-            self.is_cut = false;
-            self.walk_back(round)?;
+            if !self.walk_back(round)? {
+                let (candidates, bound) = (Vec::new(), cursor.or(Some(Cursor::FIRST)));
+                return Ok((Batch { candidates, bound }, false));
+            }
         } else {
             self.walk_newer(round)?;
         }
         let mut candidates = Vec::new();
         let mut in_time = true;
         let mut stale = Vec::new();
-        let last = self.places.keys().next_back().copied();
-        let mut bound = last.filter(|_| self.is_cut);
+        let mut bound = self.last_before_cut();
         let mut passed = cursor.unwrap_or(Cursor::FIRST);
         for (place, found) in &self.places {
             in_time = Instant::now() < round.deadline;
@@ -149,35 +151,64 @@ impl DroppedScan {
         Ok(())
     }
 
-    /// Reads all verdicts, the newest first, until the time or the bytes are used up.
-    fn walk_back(&mut self, round: &DroppedRound<'_>) -> Result<(), PortError> {
+    /// Reads the verdicts, the newest first. The first walk of a request ends when the time or the bytes are used up, and
+    /// names that as a gap. A later one returns false instead, so that the next request begins with it.
+    fn walk_back(&mut self, round: &DroppedRound<'_>) -> Result<bool, PortError> {
         let mut walk = round.store.shared.storage.journal.walk_drops_back();
         let mut newest = None;
+        self.is_cut = false;
+        walk.narrow_to(self.wanted_starts(round));
         while let Some(frame) = walk.next() {
             newest = newest.or(walk.position());
-            if self.must_stop(round.store, round.walk_deadline) {
+            if self.has_walked && Instant::now() >= round.deadline {
+                return Ok(false);
+            }
+            if !self.has_walked && self.must_stop(round.store, round.walk_deadline) {
                 break;
             }
             self.frame(round, frame)?;
+            walk.narrow_to(self.wanted_starts(round));
         }
         if !self.has_walked {
             self.newest = newest;
         }
-        self.has_walked = true;
-        Ok(())
+        (self.has_walked, self.bytes) = (true, 0);
+        Ok(true)
     }
 
     /// Reads the verdicts that were added since the last round.
     fn walk_newer(&mut self, round: &DroppedRound<'_>) -> Result<(), PortError> {
         let mut walk = round.store.shared.storage.journal.walk_drops(self.newest);
+        walk.narrow_to(self.wanted_starts(round));
         while let Some(frame) = walk.next() {
             if self.must_stop(round.store, round.deadline) {
-                break;
+                return Ok(());
             }
             self.newest = walk.position();
             self.frame(round, frame)?;
         }
+        self.newest = walk.position();
         Ok(())
+    }
+
+    /// The starts of the traces that could get a place.
+    fn wanted_starts(&self, round: &DroppedRound<'_>) -> RangeInclusive<UnixNanos> {
+        let (plan, order) = (&round.request.plan, round.request.order);
+        let last = self
+            .last_before_cut()
+            .filter(|_| order == SearchOrder::Newest);
+        let earliest = if plan.overlaps {
+            UnixNanos(0)
+        } else {
+            plan.from
+        };
+        let earliest = last.map_or(earliest, |last| UnixNanos(last.rank));
+        earliest..=plan.to.min(order.latest_start(round.cursor))
+    }
+
+    fn last_before_cut(&self) -> Option<Cursor> {
+        let last = self.places.keys().next_back();
+        last.filter(|_| self.is_cut).copied()
     }
 
     fn must_stop(&self, store: &Store, deadline: Instant) -> bool {
@@ -220,6 +251,7 @@ impl DroppedScan {
             || verdict.tenant != round.request.tenant
             || !plan.admits((verdict.start, verdict.end))
             || !at.is_after(round.cursor)
+            || self.last_before_cut().is_some_and(|last| at > last)
         {
             return;
         }
