@@ -405,6 +405,7 @@ fn advice(loss: &LossRow, tenant: &str) -> String {
         ("full", _) => {
             "clients try again; an administrator can raise --memory or add nodes".to_owned()
         }
+        (_, "erased") => "an administrator has erased their traces".to_owned(),
         _ => "fix the sender".to_owned(),
     }
 }

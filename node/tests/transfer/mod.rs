@@ -1,6 +1,7 @@
-//! `spandrel export` and `spandrel import` with the built program.
+//! `spandrel export`, `import` and `erase` with the built program.
 
 mod duckdb;
+mod erase;
 mod import;
 mod spans;
 mod store;

@@ -52,7 +52,7 @@ pub enum ColdCommand {
     },
     /// Look for archives that the store has lost, write again what the nodes still have, and exit with 1 if some stay lost
     Verify(ClientArgs),
-    /// Take the hours and retentions of a store that is ahead of the cluster, as after a restored backup; deletes no trace
+    /// Take the hours and retentions of a store that is ahead of the cluster, as after a restored backup; deletes only erased traces
     Adopt {
         /// The store [default: the one that the cluster has]
         url: Option<String>,

@@ -168,6 +168,9 @@ fn explain_absence(trace_id: &str, error: ClientError) -> anyhow::Error {
     let Some(detail) = error.refusal().filter(|detail| is_absence(detail)) else {
         return error.into();
     };
+    if detail.reason.as_deref() == Some("erased") {
+        return error.into();
+    }
     if let Some(decision) = &detail.decision {
         return anyhow::anyhow!(
             "{error}\n{}; its spans are gone from the journal. A longer recovery window would have held them: --journal-recovery-window",

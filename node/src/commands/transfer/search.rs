@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use spandrel_api::client::{Client, SearchOptions, SearchParameters, is_complete_up_to_cursor};
 use spandrel_api::dto::{MissingPart, SearchResponse};
 use spandrel_api::time::format_second;
@@ -13,6 +13,11 @@ use super::retry::Retries;
 use crate::cli::{ClientArgs, ConditionArgs};
 use crate::commands::query::{condition_options, condition_parameters, with_place};
 use crate::waterfall::escape;
+
+/// A page lacks something for these reasons.
+#[derive(Debug, thiserror::Error)]
+#[error("the search is incomplete: {0}")]
+pub(super) struct Incomplete(String);
 
 pub(super) struct Search<'a> {
     pub(super) client: &'a Client,
@@ -60,7 +65,7 @@ impl<'a> Search<'a> {
             }
             missing = page.receipt.missing;
         }
-        bail!("the search is incomplete: {}", reasons(&missing))
+        Err(Incomplete(reasons(&missing)).into())
     }
 }
 

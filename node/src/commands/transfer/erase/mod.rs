@@ -4,22 +4,23 @@ mod progress;
 
 use std::collections::BTreeMap;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use spandrel_api::client::Client;
 use spandrel_api::dto::{EraseRequest, MAY_LACK_DROPS};
 use spandrel_api::time::{format_second, now};
+use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_LISTED_TRACES};
+use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_LISTED_TRACES, MAX_TIME_AHEAD_NANOS};
 
 use super::limits::SHOWN_TRACES;
 use super::retry::Retries;
-use super::search::{Search, tenant_of};
+use super::search::{Incomplete, Search, tenant_of};
 use crate::cli::{ClientArgs, ConditionArgs, RangeArgs};
 use crate::commands::{answer, connect, query};
-use crate::output::table;
+use crate::output::{table, warn};
 use crate::progress::ProgressLine;
 
 /// `spandrel erase`.
@@ -27,11 +28,14 @@ use crate::progress::ProgressLine;
 #[command(group(ArgGroup::new("what").required(true).args(["trace_ids", "query", "wait"])))]
 pub struct EraseArgs {
     /// The traces
-    #[arg(value_name = "TRACE_ID", conflicts_with = "RangeArgs")]
+    #[arg(value_name = "TRACE_ID", conflicts_with = "RangeArgs", value_parser = parse_trace_id)]
     pub trace_ids: Vec<TraceId>,
     /// TraceQL that finds them, dropped ones too; needs --from or --since
     #[arg(short, long, value_name = "TRACEQL")]
     pub query: Option<String>,
+    /// Do not search the dropped traces; they leave the journals when the recovery window has passed
+    #[arg(long, conflicts_with_all = ["trace_ids", "wait"])]
+    pub skip_dropped: bool,
     /// When the traces started.
     #[command(flatten)]
     pub range: RangeArgs,
@@ -45,6 +49,9 @@ pub struct EraseArgs {
     #[command(flatten)]
     pub client: ClientArgs,
 }
+
+const SKIP_DROPPED: &str =
+    "If only dropped traces are out of reach, --skip-dropped erases the others now";
 
 /// Traces by their ids, each with its start, its state and the number of its spans.
 type Traces = BTreeMap<TraceId, [String; 3]>;
@@ -62,6 +69,7 @@ pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
     let traces = match &args.query {
         Some(query) => find(&client, &args, query).await?,
         None if args.i_accept_loss => {
+            warn_of_unknown(&client, &tenant, &args.trace_ids).await;
             Traces::from_iter(args.trace_ids.iter().map(|id| (*id, Default::default())))
         }
         None => look_up(&client, &args.trace_ids).await?,
@@ -105,21 +113,35 @@ async fn find(client: &Client, args: &EraseArgs, query: &str) -> anyhow::Result<
     let (Some(from), to) = query::range(&args.range)? else {
         bail!("--query needs a range: add --since, such as --since 7d, or --from");
     };
-    let range = from..to.unwrap_or_else(now);
+    ensure!(
+        !query.trim().is_empty(),
+        "--query is empty; for all traces of the range, write '{{}}'"
+    );
+    // Like any search, it finds the traces of senders whose clocks are ahead.
+    let range = from..to.unwrap_or_else(|| now().plus(MAX_TIME_AHEAD_NANOS));
     ensure!(!range.is_empty(), "--from must be before --to");
     let conditions = ConditionArgs {
         query: Some(query.to_owned()),
         ..ConditionArgs::default()
     };
     let mut search = Search::new((client, &args.client), &conditions, range);
-    search.parameters.include_dropped = true;
+    search.parameters.include_dropped = !args.skip_dropped;
+    let advice = if args.skip_dropped {
+        warn(&["dropped traces are not searched, so those that match stay until the recovery window has passed".to_owned()]);
+        String::new()
+    } else {
+        format!(". {SKIP_DROPPED}")
+    };
     let (mut traces, mut line) = (Traces::new(), ProgressLine::new());
     loop {
         let page = search.page().await;
-        let page = page.map_err(|error| error.context("nothing was erased"))?;
+        let page = page.map_err(|error| match error.downcast::<Incomplete>() {
+            Ok(incomplete) => anyhow!("nothing was erased: {incomplete}{advice}"),
+            Err(other) => other.context("nothing was erased"),
+        })?;
         ensure!(
-            !page.receipt.may_lack_drops,
-            "nothing was erased: the search is incomplete: {MAY_LACK_DROPS}"
+            args.skip_dropped || !page.receipt.may_lack_drops,
+            "nothing was erased: the search is incomplete: {MAY_LACK_DROPS}; `spandrel node status` shows which{advice}"
         );
         for found in page.traces {
             let row = [
@@ -142,6 +164,19 @@ async fn find(client: &Client, args: &EraseArgs, query: &str) -> anyhow::Result<
         }
         search.parameters.cursor = page.next_cursor;
     }
+}
+
+/// An id of another tenant is erased like any other, and its trace stays. Only the first ids are tried, and a failure is
+/// ignored, so that nothing delays the erasure for long.
+async fn warn_of_unknown(client: &Client, tenant: &TenantId, ids: &[TraceId]) {
+    let first = ids.get(..SHOWN_TRACES).unwrap_or(ids);
+    let traces = look_up(client, first).await.unwrap_or_default();
+    let unknown = traces
+        .iter()
+        .filter(|(_, [_, state, _])| state == "unknown");
+    warn(&Vec::from_iter(unknown.map(|(id, _)| {
+        format!("tenant `{tenant}` has no trace {id}: if it is another tenant's, repeat the command with --tenant")
+    })));
 }
 
 async fn look_up(client: &Client, ids: &[TraceId]) -> anyhow::Result<Traces> {
@@ -198,8 +233,14 @@ fn show(client: &ClientArgs, tenant: &TenantId, traces: &Traces) -> anyhow::Resu
         text += &format!("and {more} more, which --json lists\n");
     }
     answer(client, &document, &text)?;
-    bail!(
+    let left = traces
+        .values()
+        .filter(|[_, state, _]| state != "erased")
+        .count();
+    ensure!(
+        left == 0,
         "{} of tenant `{tenant}` would be erased from all nodes and the cold store, for good; confirm it with --i-accept-loss",
-        counted(traces.len(), "trace", "traces")
-    )
+        counted(left, "trace", "traces")
+    );
+    Ok(())
 }

@@ -99,10 +99,12 @@ fn name(place: &ErasurePlace) -> String {
 
 /// A line about the places that are not done.
 fn describe(progress: &ErasureResponse) -> String {
-    let left = progress
-        .places
-        .iter()
-        .filter(|place| place.step != ErasureStep::Done);
+    // The store's turn comes last, and it is no news that it waits for that.
+    let left = progress.places.iter().filter(|place| match place.step {
+        ErasureStep::Done => false,
+        ErasureStep::Waiting => place.node.is_some() || place.error.is_some(),
+        _ => true,
+    });
     let parts = Vec::from_iter(left.map(|place| {
         let (name, done, total) = (name(place), place.done, place.total);
         match (place.step, &place.error) {
@@ -115,7 +117,7 @@ fn describe(progress: &ErasureResponse) -> String {
         }
     }));
     if parts.is_empty() {
-        return "waiting for the leader of the cluster".to_owned();
+        return "the nodes are done, and the leader finishes the erasure".to_owned();
     }
     escape(&parts.join("; "))
 }
@@ -157,7 +159,9 @@ mod tests {
         );
         progress.places[0].step = ErasureStep::Done;
         assert!(!is_at_work(&progress));
-        assert!(describe(&progress).starts_with("waiting for node 3, which does not answer"));
+        let line = describe(&progress);
+        assert!(line.starts_with("waiting for node 3, which does not answer"));
+        assert!(!line.contains("cold store"));
         progress.places[2].step = ErasureStep::Archives;
         assert!(is_at_work(&progress));
     }
