@@ -44,6 +44,15 @@ impl LinkExpiry {
         ends().inspect_err(unknown).ok()
     }
 
+    /// Fails if the node's certificate has expired.
+    pub(crate) fn check(&self, now: UnixNanos) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.node >= seconds(now),
+            "the certificate in --link-tls-dir has expired, so other nodes refuse new connections: issue a new one with `spandrel cluster ca issue`, and restart this node with it"
+        );
+        Ok(())
+    }
+
     /// Keeps the metric current for as long as the process runs.
     #[allow(clippy::cast_precision_loss)] // seconds
     pub(crate) async fn report(self, clock: Arc<dyn Clock>) {
@@ -52,18 +61,21 @@ impl LinkExpiry {
             "Time until a certificate of the links between nodes expires"
         );
         loop {
-            let now = i64::try_from(clock.now().0 / UnixNanos::PER_SECOND).unwrap_or(i64::MAX);
+            let now = clock.now();
             for (certificate, end) in [("node", self.node), ("authority", self.authority)] {
-                gauge!(METRIC, "certificate" => certificate).set(end.saturating_sub(now) as f64);
+                gauge!(METRIC, "certificate" => certificate)
+                    .set(end.saturating_sub(seconds(now)) as f64);
             }
-            if self.node < now {
-                tracing::error!(
-                    "the certificate in --link-tls-dir has expired, so other nodes refuse new connections: issue a new one with `spandrel cluster ca issue`, and restart this node with it"
-                );
+            if let Err(error) = self.check(now) {
+                tracing::error!("{error}");
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
+}
+
+fn seconds(time: UnixNanos) -> i64 {
+    i64::try_from(time.0 / UnixNanos::PER_SECOND).unwrap_or(i64::MAX)
 }
 
 /// The earliest end of the certificates in a file, which may be a chain or have several authorities.

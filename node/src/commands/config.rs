@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use spandrel_api::time::now;
 use spandrel_model::amount::format_period;
 use spandrel_model::settings::{Retention, longest_retention};
 
 use crate::cli::{ConfigCommand, NodeArgs};
 use crate::client_tls::CertificateFiles;
 use crate::config::{ConfigError, NodeSettings, NodeStartOptions};
+use crate::link_expiry::LinkExpiry;
 use crate::output::{print, warn};
 use crate::{container, link_streams, small_disk};
 
@@ -26,6 +28,9 @@ fn checked(args: NodeArgs) -> anyhow::Result<String> {
     super::node::start::founding_policy(&options)?;
     CertificateFiles::open(&options)?;
     link_streams::configured_tls(&options)?;
+    if let Some(Err(error)) = LinkExpiry::read(&options).map(|ends| ends.check(now())) {
+        warn(&[error.to_string()]);
+    }
     super::node::join::secret(&options)?;
     let mut settings = options.as_settings();
     if let Err(error) = Retention(options.retention_seconds).check_for(options.shards) {
