@@ -40,11 +40,14 @@ pub struct Cli {
     pub tenant_source: TenantSource,
 }
 
+/// The address of a node with the default settings.
+pub const DEFAULT_ADDR: &str = "http://127.0.0.1:3200";
+
 /// How to reach a node, and how to answer.
 #[derive(Debug, Clone, Args)]
 pub struct ClientArgs {
     /// Address of a node
-    #[arg(long, env = "SPANDREL_ADDR", default_value = "http://127.0.0.1:3200")]
+    #[arg(long, env = "SPANDREL_ADDR", default_value = DEFAULT_ADDR)]
     pub addr: String,
     /// The certificate authority and the token.
     #[command(flatten)]

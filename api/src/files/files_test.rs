@@ -222,6 +222,16 @@ fn zipkin_has_lists_of_spans_and_of_traces() {
 }
 
 #[test]
+fn a_span_of_zipkin_without_a_time_gets_the_start_of_its_trace() {
+    let [root, mut child] = [1, 2].map(zipkin_span);
+    child.as_object_mut().unwrap().remove("timestamp");
+    let (resources, _) = converted(json!([root, child]).to_string());
+    let starts = resources.to_string();
+    let starts = starts.matches(r#""startTimeUnixNano":"1700000000000000000""#);
+    assert_eq!(starts.count(), 2, "{resources}");
+}
+
+#[test]
 fn a_fault_of_zipkin_costs_only_its_value_or_span() {
     let [a, mut b, c] = [1, 2, 3].map(zipkin_span);
     b["duration"] = json!([]);

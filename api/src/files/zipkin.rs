@@ -6,7 +6,7 @@ use super::document::{valid_text, without_position};
 use super::{Extent, Found, Loss};
 use crate::limits::{FILE_ZIPKIN_BYTES, MAX_FILE_PIECE_BYTES};
 use crate::wire::otlp_json::TranscodeError;
-use crate::wire::zipkin::{SPAN_FIELDS, transcode_spans};
+use crate::wire::zipkin::{LoneParts, SPAN_FIELDS, transcode_spans};
 
 /// The fields of an object that a span of Zipkin has. They may come in any order, so only its end shows what it is.
 #[derive(Default)]
@@ -102,9 +102,10 @@ impl ZipkinList {
             Ok(read) => {
                 let (values, _, reason) = read.left_out.into_parts();
                 let lost = (values > 0).then(|| loss(line, Extent::Values(values), reason));
-                lost.into_iter()
-                    .chain([Found::Spans(read.request)])
-                    .collect()
+                let mut parts = LoneParts::of(&read.request);
+                parts.note(&read.request, &mut |_| true);
+                let spans = parts.named(&mut |_| true).unwrap_or(read.request);
+                lost.into_iter().chain([Found::Spans(spans)]).collect()
             }
             Err(error) => {
                 let fault = match error {

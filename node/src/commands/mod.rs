@@ -58,7 +58,7 @@ pub enum Command {
     Doctor(doctor::DoctorArgs),
     /// Write traces to files of Parquet or OTLP
     Export(transfer::export::ExportArgs),
-    /// Send the traces in files of OTLP, Tempo, Grafana or Jaeger, and keep them
+    /// Send the traces in files of OTLP, Tempo, Grafana, Jaeger or Zipkin, and keep them
     Import(transfer::import::ImportArgs),
     /// Remove traces from all nodes and from the cold store, for good
     Erase(transfer::erase::EraseArgs),

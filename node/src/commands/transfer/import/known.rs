@@ -108,6 +108,7 @@ impl KnownSpans {
     }
 
     /// Whether it knows a span with these names, whose times differ only by rounding. Jaeger rounds the duration and not the end.
+    /// A span without a time is stored with a substitute, so any time fits it.
     fn has(&self, key: SpanKey) -> bool {
         let first = SpanKey {
             start: key.start.saturating_sub(ROUNDED_NANOS),
@@ -115,7 +116,11 @@ impl KnownSpans {
             ..key
         };
         let last = SpanKey {
-            start: key.start.saturating_add(ROUNDED_NANOS),
+            start: if key.start == 0 {
+                u64::MAX
+            } else {
+                key.start.saturating_add(ROUNDED_NANOS)
+            },
             end: u64::MAX,
             ..key
         };
@@ -128,7 +133,7 @@ impl KnownSpans {
         };
         self.spans
             .range(first..=last)
-            .any(|known| differences(known) <= ROUNDED_NANOS)
+            .any(|known| key.start == 0 || differences(known) <= ROUNDED_NANOS)
     }
 
     /// A request with the new spans, marked as imported, and the trace of each known one.
@@ -246,5 +251,7 @@ mod tests {
         assert!(!is_known("pay", "GET", 2, (5_900, 9_800)));
         assert!(!is_known("shop", "PUT", 2, (5_900, 9_800)));
         assert!(!is_known("shop", "GET", 3, (5_900, 9_800)));
+        assert!(is_known("shop", "GET", 3, (0, 0)), "without a time");
+        assert!(!is_known("shop", "GET", 4, (0, 0)));
     }
 }

@@ -68,7 +68,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     }
     reader.await?;
     totals.answer(&args.client, &format!("imported {totals}\n"))?;
-    let notes = sender.whereabouts.notes(args.client.tenant.as_deref());
+    let notes = sender.whereabouts.notes(&args.client);
     remark("note", &notes);
     report.outcome(totals)
 }

@@ -101,13 +101,13 @@ impl Report {
         if self.sampled_traces > 0 {
             let traces = counted(self.sampled_traces, "trace", "traces");
             warn(&[format!(
-                "a policy had already kept {traces} as samples, which count more than once in series"
+                "the policies keep {traces} only as samples, so each counts more than once in series; add with(extrapolate=false) to count every stored span once"
             )]);
         }
         if self.linked_traces > 0 {
             let traces = counted(self.linked_traces, "trace", "traces");
             warn(&[format!(
-                "{traces} had been kept as `linked` or dropped by a sampler, and series do not count such traces"
+                "the policies keep {traces} only as `linked` or not at all: searches find such traces, but series do not count them"
             )]);
         }
     }

@@ -5,6 +5,8 @@ use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::otlp::{RawSpan, in_nanos};
 
+use crate::cli::{ClientArgs, DEFAULT_ADDR};
+
 #[derive(Default)]
 pub(super) struct Whereabouts {
     /// The earliest and the latest start of a span.
@@ -24,18 +26,21 @@ impl Whereabouts {
     }
 
     /// The commands that list the traces and show one; none if no trace is kept.
-    pub(super) fn notes(&self, tenant: Option<&str>) -> Vec<String> {
+    pub(super) fn notes(&self, client: &ClientArgs) -> Vec<String> {
         let Some(((first, last), example)) = self.starts.zip(self.example) else {
             return Vec::new();
         };
         // The end is rounded up, and leaves a span without a time a moment to arrive.
         let [from, to] = [first, last.plus(2 * UnixNanos::PER_SECOND)].map(format_second);
-        let tenant = tenant.map_or(String::new(), |name| format!(" --tenant {name}"));
+        let addr = Some(&client.addr).filter(|addr| *addr != DEFAULT_ADDR);
+        let flags = [("addr", addr), ("tenant", client.tenant.as_ref())].into_iter();
+        let flags = flags.filter_map(|(flag, value)| Some(format!(" --{flag} {}", value?)));
+        let flags = String::from_iter(flags);
         vec![
             format!(
-                "the traces keep their times; to list them: spandrel query search --from {from} --to {to}{tenant}"
+                "the traces keep their times; to list them: spandrel query search --from {from} --to {to}{flags}"
             ),
-            format!("to show one of them: spandrel query trace {example}{tenant}"),
+            format!("to show one of them: spandrel query trace {example}{flags}"),
         ]
     }
 }
