@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full, Limited};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spandrel_model::otlp::RulesFile;
@@ -18,6 +19,13 @@ use crate::dto::{
     SetReplicationRequest, SetRetentionRequest, SettingResponse, StatusResponse, TenantsResponse,
 };
 use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_QUERY_STRING_BYTES};
+
+/// Names of hosts and pods have many of the four that stay, and an address has little room.
+pub(super) const ESCAPED_IN_VALUES: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 impl Client {
     /// The node's state.

@@ -1,7 +1,8 @@
 //! Sends declared operations by HTTP.
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 
+use super::admin::ESCAPED_IN_VALUES;
 use super::{Client, ClientError};
 use crate::dto::CostResponse;
 use crate::operations::{CostParameters, Question};
@@ -18,7 +19,7 @@ impl Client {
                 .or_else(|| (name == "timeoutMs").then(|| self.query_timeout_ms().to_string()))?;
             Some(format!(
                 "{name}={}",
-                utf8_percent_encode(&value, NON_ALPHANUMERIC)
+                utf8_percent_encode(&value, ESCAPED_IN_VALUES)
             ))
         });
         let path = format!("{}?{}", Q::ROUTE.path, Vec::from_iter(pairs).join("&"));

@@ -1,8 +1,9 @@
 //! Queries for time series, and the reading of typed text.
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use spandrel_model::ids::UnixNanos;
 
+use super::admin::ESCAPED_IN_VALUES;
 use super::{Client, ClientError, SearchOptions, SearchParameters, SeriesParameters};
 use crate::dto::{Reading, SeriesResponse};
 use crate::input::time::{Instant, format_instant, nanos_to_ms};
@@ -79,7 +80,7 @@ impl Client {
         let mut path = "/v1/query/read?".to_owned();
         let mut add = |name: &str, values: &mut dyn Iterator<Item = String>| {
             for value in values {
-                path += &format!("{name}={}&", utf8_percent_encode(&value, NON_ALPHANUMERIC));
+                path += &format!("{name}={}&", utf8_percent_encode(&value, ESCAPED_IN_VALUES));
             }
         };
         for (name, texts) in [

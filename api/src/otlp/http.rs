@@ -102,7 +102,7 @@ async fn zipkin(State(exports): State<Exports>, request: Request<Body>) -> Respo
     let is_of_page = headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site");
     let is_json = format_of(headers) == Some(Format::Json) || (has_no_type && !is_of_page);
     let advice = "Zipkin's spans are taken as JSON v2 with the content type application/json, not as protobuf or \
-                  Thrift: set the reporter's encoding to JSON";
+                  Thrift: set the reporter's encoding to JSON. A web page must send that content type too";
     let request = is_json.then_some(request).ok_or(advice);
     export(&exports, Format::Zipkin, request).await
 }

@@ -102,12 +102,19 @@ pub(in crate::commands) fn with_place(
     }
 }
 
+/// The most of a query that an error shows before and after the beginning of a fault.
+const SHOWN_UNITS: usize = 200;
+
 /// The line in which a place begins, and a line with marks under it. The place counts UTF-16 code units.
 fn marked(text: &str, from: usize, to: usize) -> String {
     let units: Vec<u16> = text.encode_utf16().collect();
     let (before, rest) = units.split_at(from.min(units.len()));
+    let (rest, later) = rest.split_at(SHOWN_UNITS.min(rest.len()));
+    let (earlier, before) = before.split_at(before.len().saturating_sub(SHOWN_UNITS));
     let (faulty, after) = rest.split_at(to.saturating_sub(from).min(rest.len()));
     let [before, faulty, after] = [before, faulty, after].map(String::from_utf16_lossy);
+    let [earlier, later] = [earlier, later].map(|cut| if cut.is_empty() { "" } else { "..." });
+    let (before, after) = (format!("{earlier}{before}"), format!("{after}{later}"));
     let first_line = |text: &str| escape(text.lines().next().unwrap_or_default());
     let before = escape(before.rsplit('\n').next().unwrap_or_default());
     let (line, faulty) = (first_line(&format!("{faulty}{after}")), first_line(&faulty));
@@ -126,6 +133,15 @@ mod tests {
     fn the_mark_is_under_the_place() {
         assert_eq!(marked("{ a = 1 }", 2, 3), "  { a = 1 }\n    ^");
         assert_eq!(marked("{", 1, 1), "  {\n   ^");
+        let side = "x".repeat(SHOWN_UNITS);
+        assert_eq!(
+            marked(&"x".repeat(9_000), 1_000, 8_000),
+            format!(
+                "  ...{side}{side}...\n     {}{}",
+                " ".repeat(SHOWN_UNITS),
+                "^".repeat(SHOWN_UNITS)
+            )
+        );
         assert_eq!(
             marked("{\n\"😀注\" xy\n}", 8, 10),
             "  \"😀注\" xy\n         ^^"
