@@ -16,7 +16,6 @@ mod error_reserve;
 mod fairness;
 mod flows;
 mod full_disk;
-mod hung_disk;
 mod inventory;
 mod late;
 mod limits;

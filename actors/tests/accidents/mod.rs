@@ -2,6 +2,7 @@
 
 mod clock_leap;
 mod directory;
+pub(crate) mod hung_disk;
 mod lost_blocks;
 mod new_addresses;
 mod outages;

@@ -1,7 +1,7 @@
 //! The counts of spans whose primary is replaced before it learns of their commit.
 
 use super::*;
-use crate::hung_disk::Disk;
+use crate::accidents::hung_disk::Disk;
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_primary_counts_its_spans_in_flight_when_it_is_back() {

@@ -136,7 +136,7 @@ fn the_commands_that_an_import_prints_find_the_traces_of_zipkin() {
     let [search, show] = Vec::from_iter(commands)[..] else {
         panic!("{notes}");
     };
-    assert!(show.contains(" --addr http://"), "{show}");
+    assert!(show.contains(" --addr 127.0.0.1:"), "{show}");
     assert!(site.run(show).contains("pay"));
     let range = search.strip_prefix("query search ").unwrap();
     assert_eq!(site.export("out", range, 2), totals(2, 2));
