@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::RngExt;
 use spandrel_actors::Node;
-use spandrel_model::error::ErrorClass;
-use spandrel_model::ports::{Ingest, Query};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ports::{ExportOutcome, Ingest, Query};
 
 use crate::check::{WaitBounds, violation, visible_once_acknowledged};
 use crate::limits::{CREDIT_WAIT_MS, MAX_TRIES};
@@ -101,20 +101,8 @@ impl Client {
         }
     }
 
-    /// Sends a request. `Err`: it was refused, and may be sent again after this many milliseconds.
-    pub(crate) async fn send(&self, request: &Request) -> Result<(), u64> {
-        let world = &self.world;
-        {
-            let now = world.now();
-            let mut traces = world.traces();
-            for (trace, fingerprint) in &request.spans {
-                traces[*trace].first_sent_at.get_or_insert(now);
-                traces[*trace].last_sent_at = Some(now);
-                if let Some(span) = traces[*trace].spans.get_mut(fingerprint) {
-                    span.sent = true;
-                }
-            }
-        }
+    /// Gives a request to the node, and counts it as the node must.
+    pub(crate) async fn offer(&self, request: &Request) -> Result<ExportOutcome, PortError> {
         let (span_count, bytes) = (request.spans.len() as u64, request.bytes.len() as u64);
         {
             let mut tally = self.tally.lock();
@@ -122,8 +110,6 @@ impl Client {
             tally.spans += span_count;
             tally.bytes += bytes;
         }
-        let fingerprints = request.spans.iter().map(|(_, span)| *span);
-        let attempt = world.history().send(fingerprints, world.now());
         let patience = Duration::from_millis(CREDIT_WAIT_MS);
         let body = (bytes, || request.bytes.clone());
         let result = self.ingest.send(&request.tenant, body, patience).await;
@@ -143,6 +129,26 @@ impl Client {
                 }
             }
         }
+        result
+    }
+
+    /// Sends a request. `Err`: it was refused, and may be sent again after this many milliseconds.
+    pub(crate) async fn send(&self, request: &Request) -> Result<(), u64> {
+        let world = &self.world;
+        {
+            let now = world.now();
+            let mut traces = world.traces();
+            for (trace, fingerprint) in &request.spans {
+                traces[*trace].first_sent_at.get_or_insert(now);
+                traces[*trace].last_sent_at = Some(now);
+                if let Some(span) = traces[*trace].spans.get_mut(fingerprint) {
+                    span.sent = true;
+                }
+            }
+        }
+        let fingerprints = request.spans.iter().map(|(_, span)| *span);
+        let attempt = world.history().send(fingerprints, world.now());
+        let result = self.offer(request).await;
         for (trace, _) in &request.spans {
             world.traces()[*trace].last_sent_at = Some(world.now());
         }

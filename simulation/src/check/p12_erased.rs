@@ -111,12 +111,8 @@ pub(crate) async fn only_erased_traces_are_gone(
     node: &Node,
 ) -> Result<(), Violation> {
     let (world, tenant) = (&client.world, TenantId::default());
-    let again = unplanned_request(world, leaked().map(|trace| span(world, trace, 3))).bytes;
-    let body = (again.len() as u64, || again.clone());
-    let sent = client
-        .ingest
-        .send(&tenant, body, Duration::from_secs(5))
-        .await;
+    let again = unplanned_request(world, leaked().map(|trace| span(world, trace, 3)));
+    let sent = client.offer(&again).await;
     if sent.is_ok_and(|outcome| outcome.accepted > 0) {
         return Err(violation("P12", "spans of an erased trace are accepted"));
     }
