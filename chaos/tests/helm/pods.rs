@@ -146,6 +146,7 @@ impl Pods {
         let local = |word: &str| {
             let (host, port) = word.trim_start_matches("http://").rsplit_once(':')?;
             let owner = match host {
+                "file" => return None,
                 "[::]" | "127.0.0.1" => pod,
                 // Any other name fails here, so that no process looks it up.
                 _ => (0..self.ports.len())
