@@ -117,23 +117,12 @@ async function refusal(response) {
   if (response.status !== 401 && response.status !== 403) {
     return { code: "http", message: `The node answered with status ${response.status}.` };
   }
-  offerReload();
-  const message = `A proxy refused the request with status ${response.status}. Reload the page to sign in again.`;
-  return { code: "proxy", message };
-}
-
-/** A proxy whose session has ended shows its sign-in only in place of a whole page. */
-function offerReload() {
-  if (document.getElementById("reload")) return;
-  const click = () => location.reload();
-  fill(
-    byId("account"),
-    element(
-      "button",
-      { id: "reload", type: "button", class: "action", click },
-      "Reload to sign in",
-    ),
-  );
+  // A proxy whose session has ended shows its sign-in only in place of a whole page.
+  const button = { type: "button", class: "action", click: () => location.reload() };
+  const account = byId("account");
+  if (!account.querySelector(".action"))
+    fill(account, element("button", button, "Reload to sign in"));
+  return { code: "proxy", message: `A proxy refused the request with status ${response.status}.` };
 }
 
 /**

@@ -67,6 +67,9 @@ export function stepText(milliseconds) {
     .replace(/ 0 (s|min)$/, "");
 }
 
+/** OTLP's span kinds by number. */
+export const KINDS = ["unspecified", "internal", "server", "client", "producer", "consumer"];
+
 /**
  * The value of a field, an aggregate or a label.
  * @param {import("./types.js").Value | undefined} value

@@ -1,9 +1,7 @@
 // URLs of spans.
 
 import { address } from "./address.js";
-
-/** OTLP's span kinds by number. */
-export const KINDS = ["unspecified", "internal", "server", "client", "producer", "consumer"];
+import { KINDS } from "./format.js";
 
 /**
  * Includes the kind, because a client span and the server span that it calls can share an id (Zipkin's libraries send

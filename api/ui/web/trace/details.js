@@ -3,9 +3,8 @@
 import { address } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
 import { element, fill, foreign, oneLine, prose } from "../lib/dom.js";
-import { count, counted, duration } from "../lib/format.js";
+import { count, counted, duration, KINDS } from "../lib/format.js";
 import { placeLinks } from "../lib/links.js";
-import { KINDS } from "../lib/span.js";
 import { breakable, plainText, textNode } from "../lib/values.js";
 import { attributeNodes, copyButton, pairs, section, waysFrom } from "./attributes.js";
 import { loadLinks } from "./links.js";

@@ -1,7 +1,6 @@
 // The rows of a trace, stored as columns of numbers: 100,000 rows take a few megabytes.
 
-import { nanosOf } from "../lib/format.js";
-import { KINDS } from "../lib/span.js";
+import { KINDS, nanosOf } from "../lib/format.js";
 import { shapeOf } from "../lib/tree.js";
 import { waitName } from "../time/scale.js";
 import { Colours } from "./colours.js";
