@@ -101,7 +101,7 @@ impl Source {
         if receipt.may_lack_drops {
             lacks.add(None, MAY_LACK_DROPS.to_owned());
         }
-        if search.is_limit_cut && traces.len() >= search.limit {
+        if search.is_limit_cut {
             let most = search.limit;
             lacks.add(
                 None,
