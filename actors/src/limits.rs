@@ -110,7 +110,7 @@ pub const TENANTS_ASKED_FOR_TRACES: usize = 100;
 /// Milliseconds between two comparisons of stored bytes with the limits: an hour of traces grows slowly.
 pub const STORAGE_CHECK_MS: u64 = 60_000;
 /// Most hours of tenants in one answer about stored bytes: half a megabyte.
-pub const MAX_REPORTED_HOURS: usize = 50_000;
+pub const MAX_REPORTED_HOURS: usize = 35_000;
 /// Most bytes of the names in one answer about attribute keys: about 12,000 keys, and half of a message between nodes.
 pub const MAX_REPORTED_KEY_BYTES: usize = 400_000;
 /// Seconds after the deletion of a tenant for which its spans may still be stored: requests are under way, and clocks

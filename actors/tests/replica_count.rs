@@ -8,14 +8,15 @@ use spandrel_model::cluster::NodeUse;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::settings::{Replication, VERSION_0_2, VERSION_0_3};
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, Consent, Limit};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::required_version;
 
 use crate::copies::{check_all_traces, send_and_store, until};
+use crate::retention::noise;
 use crate::support::cold::turn_on;
 use crate::support::members::{Cluster, address, join_at, state_of_node, stop_all};
-use crate::support::{TestNode, apply, pass, span};
+use crate::support::{HOUR, Sent, TestNode, apply, pass, span};
 use crate::takeover::from_cold;
 
 fn with_replicas(replication: u8) -> Cluster {
@@ -114,6 +115,61 @@ async fn no_data_ever_has_fewer_copies_than_the_lower_number() {
             () = lower => {}
         }
         check_all_traces(&nodes[1]).await;
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// The sum of the nodes was divided by the new number, so a tenant seemed thrice as large and lost hours to its limit.
+#[tokio::test(start_paused = true)]
+async fn a_lower_number_does_not_change_the_size_of_a_tenant() {
+    check_size_with([3, 2, 1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_higher_number_does_not_change_the_size_of_a_tenant() {
+    check_size_with([1, 2, 3]).await;
+}
+
+/// Stores three hours with the first number of replicas, and checks the size and the limit of their tenant with each.
+async fn check_size_with(numbers: [u8; 3]) {
+    let (cluster, tenant) = (with_replicas(numbers[0]), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    settle(&nodes[0], numbers[0].into()).await;
+    for hour in 0..3 {
+        cluster.clock.jump(HOUR);
+        pass(15).await;
+        for trace in hour * 40..(hour + 1) * 40 {
+            let note = noise(trace.into());
+            nodes[0]
+                .send(
+                    &tenant,
+                    &[Sent {
+                        note,
+                        ..span(trace, 1, 0)
+                    }],
+                )
+                .await;
+        }
+        pass(70).await;
+        for node in &nodes {
+            node.flush().await;
+        }
+    }
+    // Each of the 120 traces has 60,000 random hexadecimal digits, so they take a little more than 3.6 MB.
+    let (tenants, author) = (nodes[1].node.tenants(), Author::default());
+    let limit = [("stored_bytes".to_owned(), "4500KB".to_owned())];
+    let limited = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Change);
+    limited.await.unwrap();
+
+    for replicas in numbers.map(usize::from) {
+        set(&nodes[0], replicas).await.unwrap();
+        settle(&nodes[0], replicas).await;
+        pass(90).await;
+        let view = tenants.tenant(&tenant).await.unwrap();
+        let stored = view.limits.iter().find(|it| it.limit == Limit::StoredBytes);
+        let stored = stored.unwrap().now.unwrap();
+        assert!((3.5e6..4.2e6).contains(&stored), "{stored} with {replicas}");
+        assert!(nodes[2].find(&tenant, 0).await.is_some(), "with {replicas}");
     }
     stop_all(nodes.map(|one| one.node)).await;
 }

@@ -26,7 +26,6 @@ use wire::tenants_request::Body as Request;
 use super::deletion::check_free;
 use super::peers::Peers;
 use super::server::use_from_wire;
-use super::storage::copies;
 use super::{Changes, keys};
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
 
@@ -58,9 +57,13 @@ impl TenantsPort {
             tenant: tenant.to_string(),
         });
         let (answers, silent) = self.peers.ask_all(&request).await;
-        let own = self.shared.quotas.describe(tenant, self.shared.env.now());
+        let (state, now) = (self.state(), self.shared.env.now());
+        let own = self
+            .shared
+            .quotas
+            .describe((&state, self.shared.node), tenant, now);
         let others = answers.into_iter().filter_map(|answer| match answer {
-            Answer::Use(answer) => Some((answer.started_at, use_from_wire(answer))),
+            Answer::Use(answer) => Some((answer.started_at, use_from_wire(answer, &state))),
             _ => None,
         });
         let (mut sum, mut since) = (own, Some(self.shared.storage.journal.opened_at()));
@@ -71,12 +74,11 @@ impl TenantsPort {
             sum.spans_per_second += other.spans_per_second;
             sum.bytes_per_second += other.bytes_per_second;
             sum.losses.extend(other.losses);
-            sum.stored_bytes += other.stored_bytes;
+            sum.stored_part += other.stored_part;
             sum.indexed_values = sum.indexed_values.max(other.indexed_values);
             sum.indexed_keys = sum.indexed_keys.max(other.indexed_keys);
         }
-        sum.stored_bytes /= copies(&self.state());
-        sum.stored_bytes += self.shared.quotas.archived.sum(tenant);
+        sum.stored_bytes = sum.stored_part + self.shared.quotas.archived.sum(tenant);
         (sum, silent, since)
     }
 

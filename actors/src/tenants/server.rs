@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_runtime::quotas::{Loss, LossReason, UseView};
+use spandrel_raft::ClusterState;
+use spandrel_runtime::quotas::{Loss, LossReason, UseView, copies};
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
@@ -41,7 +42,7 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                 let quotas = &self.shared.quotas;
                 let is_unused = quotas.is_unused(&self.shared.storage, &tenant);
                 Answer::Use(use_to_wire(
-                    quotas.describe(&tenant, now),
+                    quotas.describe((&self.shares.state(), self.shared.node), &tenant, now),
                     is_unused,
                     self.shared.storage.journal.opened_at(),
                 ))
@@ -87,13 +88,14 @@ fn use_to_wire(view: UseView, is_unused: bool, started_at: UnixNanos) -> wire::T
         bytes_per_second: view.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: view.stored_bytes,
+        stored_part: Some(view.stored_part),
         indexed_values: view.indexed_values,
         indexed_keys: view.indexed_keys,
         is_unused,
     }
 }
 
-pub(super) fn use_from_wire(answer: wire::TenantUse) -> UseView {
+pub(super) fn use_from_wire(answer: wire::TenantUse, state: &ClusterState) -> UseView {
     let losses = answer.losses.into_iter().filter_map(|loss| {
         Some(Loss {
             reason: LossReason::new(&loss.kind, loss.cause)?,
@@ -106,6 +108,9 @@ pub(super) fn use_from_wire(answer: wire::TenantUse) -> UseView {
         bytes_per_second: answer.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: answer.stored_bytes,
+        stored_part: answer
+            .stored_part
+            .unwrap_or(answer.stored_bytes / copies(state)),
         indexed_values: answer.indexed_values,
         indexed_keys: answer.indexed_keys,
     }

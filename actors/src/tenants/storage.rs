@@ -1,7 +1,7 @@
 //! Enforces the limits of tenants on stored bytes: the leader of the settings sums up what the nodes store and the
 //! moved archives, and hides the oldest hours of tenants that have too much. These are deleted later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{Author, DeletedTenant, KeptFrom, Limit, TenantLimits};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::quotas::{ArchivedBytes, HourBytes};
+use spandrel_runtime::quotas::{ArchivedBytes, HourBytes, OwnPart, copies};
 use spandrel_runtime::{Quotas, Shared, Stage, wire};
 use tokio::time::Instant;
 use wire::tenants_answer::Body as Answer;
@@ -38,20 +38,9 @@ impl StorageLimits {
         if !leads || !has_work || !self.is_due() {
             return;
         }
-        let mut hours = large_tenants(&self.shared.quotas, &limits, &state, "").collect();
-        for node in state
-            .nodes
-            .keys()
-            .filter(|node| **node != self.peers.member.node())
-        {
-            self.add_hours_of(*node, &mut hours).await;
-        }
-        let mut copies = BTreeMap::new();
-        for (bucket, bytes) in hours.values_mut().flatten() {
-            let percent = copies
-                .entry(*bucket)
-                .or_insert_with(|| copies_percent(&state, *bucket));
-            *bytes = bytes.saturating_mul(100) / *percent;
+        let mut hours = BTreeMap::new();
+        for node in state.nodes.keys() {
+            self.add_hours_of(*node, &state, &mut hours).await;
         }
         let author = Author {
             token: "stored_bytes".to_owned(),
@@ -103,21 +92,30 @@ impl StorageLimits {
         self.shared.block(Stage::Archive, add).await
     }
 
-    /// Adds what another node stores. Without its answer, tenants seem smaller and keep more.
-    async fn add_hours_of(&self, node: NodeId, hours: &mut BTreeMap<TenantId, HourBytes>) {
+    /// Adds a node's part of what is stored. Without its answer, tenants seem smaller and keep more.
+    async fn add_hours_of(
+        &self,
+        node: NodeId,
+        state: &ClusterState,
+        hours: &mut BTreeMap<TenantId, HourBytes>,
+    ) {
         let mut after = String::new();
         loop {
             let request = Request::Stored(wire::StoredRequest {
                 after: after.clone(),
             });
-            let Some(Answer::Stored(stored)) = self.peers.ask(node, request).await else {
+            let stored = if node == self.shared.node {
+                describe(&self.shared, state, &after)
+            } else if let Some(Answer::Stored(stored)) = self.peers.ask(node, request).await {
+                stored
+            } else {
                 return;
             };
             match stored.tenants.last() {
                 Some(last) if last.tenant > after => after.clone_from(&last.tenant),
                 _ => return,
             }
-            add(hours, stored);
+            add(hours, state, stored);
         }
     }
 
@@ -158,28 +156,6 @@ impl StorageLimits {
     }
 }
 
-/// The copies of each trace in the cluster.
-pub(super) fn copies(state: &ClusterState) -> u64 {
-    let nodes = u64::try_from(state.nodes.len()).unwrap_or(u64::MAX);
-    u64::from(state.replication).clamp(1, nodes.max(1))
-}
-
-/// The mean number of copies of a bucket, in percent. A node that was replaced and came back keeps its copy, and that must
-/// not count against a tenant. A holder of any term counts for its whole shard: in doubt, the tenant keeps more.
-fn copies_percent(state: &ClusterState, bucket: Bucket) -> u64 {
-    let records = state
-        .holders
-        .get(&bucket)
-        .into_iter()
-        .flat_map(|records| records.iter());
-    let held = records.flat_map(|(key, nodes)| nodes.iter().map(|node| (key.shard, node)));
-    let held: BTreeSet<_> = held
-        .filter(|(_, node)| state.nodes.contains_key(node))
-        .collect();
-    let mean = (held.len() as u64 * 100).div_ceil(state.shards.max(1).into());
-    mean.max(copies(state) * 100)
-}
-
 /// The hours of tenants that are near their limit, as far as this node can tell from its part of their traces. They are
 /// sorted by name, and begin behind `after`.
 fn large_tenants(
@@ -209,8 +185,14 @@ pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wi
     let limits = shared.quotas.limits(state);
     let mut room = MAX_REPORTED_HOURS;
     let tenants = large_tenants(&shared.quotas, &limits, state, after);
+    let mut parts = BTreeMap::new();
+    let mut part = |(hour, bytes): (&Bucket, &u64)| {
+        let new = || shared.quotas.stored.own_part(state, shared.node, *hour);
+        parts.entry(*hour).or_insert_with(new).of(*bytes)
+    };
     let tenants = tenants.map(|(tenant, hours)| wire::StoredHours {
         tenant: tenant.into(),
+        parts: hours.iter().map(&mut part).collect(),
         hours: hours.keys().map(|bucket| bucket.0).collect(),
         bytes: hours.into_values().collect(),
     });
@@ -224,57 +206,21 @@ pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wi
     }
 }
 
-fn add(hours: &mut BTreeMap<TenantId, HourBytes>, stored: wire::Stored) {
+fn add(hours: &mut BTreeMap<TenantId, HourBytes>, state: &ClusterState, stored: wire::Stored) {
+    let mut assumed = BTreeMap::new();
     for one in stored.tenants {
         let Ok(tenant) = one.tenant.parse() else {
             continue;
         };
         let sums = hours.entry(tenant).or_default();
-        for (bucket, bytes) in one.hours.into_iter().zip(one.bytes) {
-            let sum = sums.entry(Bucket(bucket)).or_default();
-            *sum = sum.saturating_add(bytes);
+        let mut parts = one.parts.into_iter();
+        for (hour, bytes) in one.hours.into_iter().map(Bucket).zip(one.bytes) {
+            let part = parts.next().unwrap_or_else(|| {
+                let new = || OwnPart::assumed(state, hour);
+                assumed.entry(hour).or_insert_with(new).of(bytes)
+            });
+            let sum = sums.entry(hour).or_default();
+            *sum = sum.saturating_add(part);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use spandrel_model::ids::{ShardId, Term};
-    use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState};
-
-    use super::*;
-
-    /// The sum over the nodes was divided by the replication: with a surplus copy, a tenant below its limit lost hours.
-    #[test]
-    fn surplus_copies_are_counted() {
-        let node = |disk_id| NodeRecord {
-            addresses: NodeAddresses::default(),
-            zone: String::new(),
-            incarnation: 1,
-            disk_id,
-            boot: 1,
-            state: NodeState::Up,
-        };
-        // Node 9 was removed.
-        let holders = [(0, [1, 2, 3]), (1, [1, 2, 9])].map(|(shard, nodes)| {
-            (
-                HolderKey {
-                    shard: ShardId(shard),
-                    term: Term(1),
-                },
-                nodes.map(NodeId).to_vec(),
-            )
-        });
-        let state = ClusterState {
-            shards: 2,
-            replication: 2,
-            nodes: (1..=3).map(|id| (NodeId(id), node(id))).collect(),
-            holders: [(Bucket(5), Arc::new(holders.into()))].into(),
-            ..ClusterState::default()
-        };
-        assert_eq!(
-            [5, 6].map(|hour| copies_percent(&state, Bucket(hour))),
-            [250, 200]
-        );
     }
 }

@@ -69,3 +69,6 @@ pub(crate) const SUMS_ROW_BYTES: usize = 4_060;
 pub const REWRITE_PASSES: u32 = 4;
 /// Summaries that one step of such a pass compares: about 1 KB each.
 pub const REWRITE_STEP_SUMMARIES: usize = 2_000;
+/// Lookups in a row that find no further shard of a block, before the rest of its tenants is left out. One of 64 shards is
+/// then overlooked in one block of 3,000.
+pub(crate) const FRUITLESS_SHARD_LOOKUPS: usize = 512;

@@ -4,6 +4,7 @@
 //! was offered ([`Demand`], [`Share`]). Without a share, a node uses an equal part.
 
 mod archived;
+mod copies;
 mod full_traces;
 mod losses;
 mod retentions;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::batch::SpanBatch;
-use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::Kind;
 use spandrel_model::tenancy::{
     Demand, EffectiveLimits, KeptFrom, Limit, OwnLimits, Share, TenantLimits,
@@ -26,6 +27,7 @@ use spandrel_raft::state::tenancy::Document;
 use tokio::time::Instant;
 
 pub use archived::ArchivedBytes;
+pub use copies::{OwnPart, copies};
 pub use full_traces::{FullTrace, FullTraces, TraceSize};
 use losses::Losses;
 pub use losses::{Loss, LossReason, NO_POLICY_KEEPS};
@@ -81,6 +83,8 @@ pub struct UseView {
     pub losses: Vec<Loss>,
     /// Kept traces on this node, without the hours that count as moved archives.
     pub stored_bytes: u64,
+    /// This node's [part](OwnPart) of them.
+    pub stored_part: u64,
     /// Entries in the value index of this hour.
     pub indexed_values: u64,
     /// Keys in it that count against the limit.
@@ -362,13 +366,21 @@ impl Quotas {
     }
 
     /// Describes a tenant, for operators.
-    pub fn describe(&self, tenant: &TenantId, wall: UnixNanos) -> UseView {
+    pub fn describe(
+        &self,
+        (state, node): (&ClusterState, NodeId),
+        tenant: &TenantId,
+        wall: UnixNanos,
+    ) -> UseView {
         let mut hours = self.stored.hours(tenant);
         hours.retain(|bucket, _| !self.archived.has_hour(*bucket));
-        let stored_bytes = hours.into_values().sum();
+        let parts = hours
+            .iter()
+            .map(|(hour, bytes)| self.stored.own_part(state, node, *hour).of(*bytes));
         let now = self.now();
         let mut view = UseView {
-            stored_bytes,
+            stored_bytes: hours.values().sum(),
+            stored_part: parts.sum(),
             indexed_values: self.stored.indexed_values(tenant),
             indexed_keys: self.stored.indexed_keys(tenant),
             losses: self.table.lock().losses.of_day(tenant, wall),

@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use metrics::{describe_gauge, gauge};
 use parking_lot::Mutex;
-use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
+use spandrel_model::shard_set::ShardSet;
 use spandrel_model::tenancy::KeyState;
+use spandrel_raft::ClusterState;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::values::{BlockKeys, KeyCounts};
 
 use super::OTHER_TENANTS;
+use super::copies::OwnPart;
 use crate::Storage;
 use crate::limits::{BLOCKS_COUNTED_AT_ONCE, MAX_LABELLED_TENANTS, NAMED_KEYS_BEYOND_LIMIT};
 
@@ -36,6 +39,7 @@ struct Table {
 
 struct Counted {
     version: Version,
+    shards: ShardSet,
     /// Numbers of tenants and their kibibytes, rounded up.
     sizes: Vec<(u32, u32)>,
 }
@@ -69,7 +73,8 @@ impl StoredBytes {
                 .blocks
                 .tenant_bytes(block.bucket)
                 .unwrap_or_default();
-            self.0.lock().set(block, bytes);
+            let shards = storage.blocks.shards(block.bucket).unwrap_or_default();
+            self.0.lock().set(block, shards, bytes);
         }
         let current = Bucket::containing(now, storage.bucket_nanos);
         let keys = storage.values.keys(current).unwrap_or_default();
@@ -141,6 +146,17 @@ impl StoredBytes {
         hours.collect()
     }
 
+    /// The part of a block that this node adds to the size of tenants.
+    pub fn own_part(&self, state: &ClusterState, node: NodeId, bucket: Bucket) -> OwnPart {
+        let shards = self
+            .0
+            .lock()
+            .blocks
+            .get(&bucket)
+            .map(|one| one.shards.clone());
+        OwnPart::new(state, node, bucket, &shards.unwrap_or_default())
+    }
+
     /// The bytes of each tenant.
     pub fn sums(&self) -> Vec<(TenantId, u64)> {
         self.0.lock().sums()
@@ -148,7 +164,7 @@ impl StoredBytes {
 }
 
 impl Table {
-    fn set(&mut self, block: &BlockInfo, bytes: BTreeMap<TenantId, u64>) {
+    fn set(&mut self, block: &BlockInfo, shards: ShardSet, bytes: BTreeMap<TenantId, u64>) {
         let sizes = bytes.into_iter().map(|(tenant, bytes)| {
             let names = &mut self.names;
             let number = *self.numbers.entry(tenant).or_insert_with_key(|tenant| {
@@ -163,7 +179,14 @@ impl Table {
         let mut sizes: Vec<(u32, u32)> = sizes.collect();
         sizes.sort_unstable();
         let version = version(block);
-        self.blocks.insert(block.bucket, Counted { version, sizes });
+        self.blocks.insert(
+            block.bucket,
+            Counted {
+                version,
+                shards,
+                sizes,
+            },
+        );
     }
 
     fn sums(&self) -> Vec<(TenantId, u64)> {

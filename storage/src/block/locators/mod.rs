@@ -16,11 +16,13 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 use redb::{ReadTransaction, WriteTransaction};
 use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_model::shard_set::ShardSet;
 
 pub(super) use self::filters::RunFilters;
 use self::runs::Runs;
 use self::table::Table;
 use super::error::{BlockError, corrupt};
+use super::limits::FRUITLESS_SHARD_LOOKUPS;
 use super::schema::{Located, locator_key, split_locator_key};
 
 /// See [`locator_key`].
@@ -80,6 +82,30 @@ impl Locators {
             let (tenant, shard, trace, fragment) = split(key)?;
             visit((tenant, shard, trace), fragment, located)
         })
+    }
+
+    /// The shards that have a locator. It takes one lookup for each shard of a tenant, however many traces these have.
+    pub(crate) fn shards(&self) -> Result<ShardSet, BlockError> {
+        let (mut shards, mut from, mut fruitless) = (ShardSet::default(), *ALL_KEYS.start(), 0);
+        while fruitless < FRUITLESS_SHARD_LOOKUPS {
+            let mut first = None;
+            self.visit(&(from..=*ALL_KEYS.end()), &mut |key, _| {
+                first = Some(split(key)?);
+                Ok(ControlFlow::Break(()))
+            })?;
+            let Some((tenant, shard, ..)) = first else {
+                break;
+            };
+            fruitless = if shards.contains(shard) {
+                fruitless + 1
+            } else {
+                0
+            };
+            shards.insert(shard);
+            let next = shard.0.checked_add(1).ok_or_else(|| corrupt("locator"))?;
+            from = locator_key(tenant, ShardId(next), TraceId([0; 16]), Lsn(0));
+        }
+        Ok(shards)
     }
 
     /// The locator of one fragment.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::shard_set::ShardSet;
 
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::schema::{PAGES, TENANTS};
@@ -16,6 +17,14 @@ impl BlockStore {
     /// When the block cannot be read, or there is none.
     pub fn tenant_bytes(&self, bucket: Bucket) -> Result<BTreeMap<TenantId, u64>, BlockError> {
         self.sum_by_tenant(bucket, &|_, bytes| bytes)
+    }
+
+    /// The shards of which a block has spans.
+    ///
+    /// # Errors
+    /// As [`Self::tenant_bytes`].
+    pub fn shards(&self, bucket: Bucket) -> Result<ShardSet, BlockError> {
+        panic_as_damage(|| self.view(bucket)?.locators()?.shards())
     }
 
     /// The spans and the bytes of the pages of a tenant in a block.
@@ -98,5 +107,22 @@ mod tests {
         let file = store.buckets().unwrap()[0].bytes;
         assert!(bytes.values().sum::<u64>() < file);
         assert!(store.tenant_bytes(Bucket(6)).is_err());
+    }
+
+    #[test]
+    fn the_shards_of_all_tenants_are_found() {
+        for runs_from in [0, u64::MAX] {
+            let store = open(&SimulatedDisk::new(1), 1);
+            store.use_runs_from(runs_from);
+            // The shard of a trace is its number modulo 8.
+            for (name, traces) in [("a", 2..4), ("b", 8..9), ("a", 10..12), ("c", 14..15)] {
+                store.commit(&write(5, name, traces)).unwrap();
+            }
+            let shards = store.shards(Bucket(5)).unwrap();
+            assert_eq!(
+                Vec::from_iter(shards.iter().map(|shard| shard.0)),
+                [0, 2, 3, 6]
+            );
+        }
     }
 }
