@@ -221,7 +221,13 @@ impl Fetching<'_> {
             }
         }
         let spans = whole.spans;
-        if !answer.is_complete() && spans.len() < known_spans.max(answer.span_count) as usize {
+        // After the recovery window, journals lose a dropped trace part by part. No further attempt would find the rest.
+        let is_within_window =
+            |drop: &DecisionView| self.coordinator.local().is_within_window(drop.decided_at);
+        let has_expired = answer.state == TraceState::Dropped
+            && !answer.decision.as_ref().is_none_or(is_within_window);
+        let is_short = spans.len() < known_spans.max(answer.span_count) as usize;
+        if is_short && !answer.is_complete() && !has_expired {
             return Err(Gap::Damaged.into());
         }
         Ok(Some(Fetched {
