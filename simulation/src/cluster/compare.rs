@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::Query;
 use spandrel_model::verdict::Verdict;
@@ -41,9 +42,24 @@ pub(super) type Copies = BTreeMap<(TenantId, TraceId, Fingerprint), u8>;
 /// Checks that no kept span is on fewer nodes than at the last call.
 pub(super) async fn copies_stay(fleet: &Fleet) -> Result<(), Violation> {
     let (traces, mut copies) = (fleet.world.traces().clone(), Copies::new());
+    let state = fleet.newest();
     for trace in &traces {
-        for (_, query) in fleet.alone() {
+        let shard = fleet
+            .world
+            .exemptions()
+            .shard(&trace.tenant, trace.trace_id);
+        let has_left = |node| {
+            let record = state.as_ref().and_then(|state| state.shard(shard));
+            record.is_some_and(|record| !record.isr.contains(&node))
+        };
+        for (node, query) in fleet.alone() {
             let seen = observe(&fleet.world, &query, &trace.tenant, trace.trace_id).await;
+            // The last records of a former replica are never confirmed to it. They count as no copy.
+            let is_unconfirmed =
+                |error: &PortError| error.to_string().ends_with("has not confirmed");
+            if has_left(node) && seen.as_ref().is_err_and(is_unconfirmed) {
+                continue;
+            }
             let seen = seen.map_err(|error| violation("answer", error.to_string()))?;
             if seen.decision.is_none_or(|it| it.verdict != Verdict::Keep) {
                 continue;
