@@ -130,6 +130,12 @@ async fn a_higher_number_does_not_change_the_size_of_a_tenant() {
     check_size_with([1, 2, 3]).await;
 }
 
+/// A node that got a shard back stored its last two hours again, and both counted.
+#[tokio::test(start_paused = true)]
+async fn shards_that_come_back_do_not_change_the_size_of_a_tenant() {
+    check_size_with([3, 1, 2]).await;
+}
+
 /// Stores three hours with the first number of replicas, and checks the size and the limit of their tenant with each.
 async fn check_size_with(numbers: [u8; 3]) {
     let (cluster, tenant) = (with_replicas(numbers[0]), TenantId::default());

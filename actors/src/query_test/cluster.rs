@@ -390,6 +390,25 @@ pub(super) fn copy_blocks(from: &TestNode, to: &TestNode) {
 
 /// The same, with a change of each summary.
 pub(super) fn copy_blocks_with(from: &TestNode, to: &TestNode, change: impl Fn(&mut TraceSummary)) {
+    let unreadable = BTreeSet::new();
+    commit_blocks(from, to, &SpansFrom::Node { unreadable }, change);
+}
+
+/// Copies blocks as a node of 0.2 does, which also stores the spans that it has.
+pub(super) fn repeat_blocks(from: &TestNode, to: &TestNode) {
+    let origin = SpansFrom::Journal {
+        compared: [].into(),
+        continuing: [].into(),
+    };
+    commit_blocks(from, to, &origin, |_| {});
+}
+
+fn commit_blocks(
+    from: &TestNode,
+    to: &TestNode,
+    origin: &SpansFrom,
+    change: impl Fn(&mut TraceSummary),
+) {
     let (from, to) = (&from.node.shared, &to.node.shared);
     for block in from.storage.blocks.buckets().unwrap() {
         let mut after = Some(PagePlace::default());
@@ -401,8 +420,7 @@ pub(super) fn copy_blocks_with(from: &TestNode, to: &TestNode, change: impl Fn(&
             let part = part.unwrap();
             if let Some(mut write) = part.write {
                 write.summaries.iter_mut().for_each(&change);
-                let unreadable = BTreeSet::new();
-                commit_pages(to, write, &SpansFrom::Node { unreadable }).unwrap();
+                commit_pages(to, write, origin).unwrap();
             }
             after = part.next;
         }

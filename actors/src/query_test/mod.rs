@@ -15,6 +15,7 @@ mod predicates;
 mod queries;
 mod released_blocks;
 mod released_summaries;
+mod restarts;
 mod series;
 mod series_cluster;
 mod series_cold;

@@ -23,7 +23,7 @@ use spandrel_test_spans::text;
 use super::cluster::support::cold::{URL, finished, manifests, move_now, turn_on};
 use super::cluster::support::members::{Cluster, move_shards, stop_all};
 use super::cluster::support::{HOUR, TestClock, TestNode, pass, start};
-use super::cluster::{copy_blocks, tenant, uncached};
+use super::cluster::{repeat_blocks, tenant, uncached};
 use super::cold::settle;
 use super::series::{ALL_SPANS, BEGIN, assert_spans, complete, instant, raw, send_raw, sum};
 use crate::Node;
@@ -100,7 +100,7 @@ async fn add_to_blocks(node: &TestNode, spans: &[(u8, u64)]) {
         .unwrap();
     send(&other, spans).await;
     store(&[&other]).await;
-    copy_blocks(&other, node);
+    repeat_blocks(&other, node);
     other.node.stop().await;
 }
 

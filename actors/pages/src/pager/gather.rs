@@ -1,5 +1,5 @@
 //! Reads the spans of the traces in a paging job from the journal. Blocks must not store a span twice, so spans of late
-//! fragments are compared with the stored ones.
+//! fragments, and of traces that a copy has brought, are compared with the stored ones.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use smallvec::SmallVec;
 use spandrel_assembler::{CompiledSettings, KeptTrace, ShippedTrace};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::error::ErrorClass;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::RawSpan;
 use spandrel_runtime::{Shared, SpanArena, SpanList, TraceSpans, ignore_damage};
-use spandrel_storage::block::FragmentLocation;
+use spandrel_storage::block::{BlockError, FragmentLocation};
 use spandrel_storage::journal::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -202,7 +202,22 @@ pub(super) fn scan(
     copy.scan(tenant, at, settings)
 }
 
-/// Removes spans from late fragments that blocks have already. Compares the span ids first, and reads the stored spans
+/// Whether a copy from another node has brought spans of a trace while it waited for its page here.
+pub(super) fn has_copy(
+    shared: &Shared,
+    tenant: &TenantId,
+    bucket: Bucket,
+    (shard, trace): (ShardId, TraceId),
+) -> Result<bool, BlockError> {
+    let stored = shared
+        .storage
+        .blocks
+        .fragments_since(bucket, tenant, shard, trace);
+    let stored = ignore_damage(trace, stored)?;
+    Ok(stored.iter().any(|one| one.fragment.is_copied()))
+}
+
+/// Removes spans that blocks have already. Compares the span ids first, and reads the stored spans
 /// only if an id matches: most late spans are new.
 fn remove_stored_spans(
     shared: &Shared,
@@ -216,7 +231,13 @@ fn remove_stored_spans(
             || kept
                 .summary
                 .as_ref()
-                .is_none_or(|summary| known.may_continue(summary));
+                .is_none_or(|summary| known.may_continue(summary))
+            || has_copy(
+                shared,
+                &kept.tenant,
+                kept.bucket,
+                (one.shard, kept.trace_id),
+            )?;
         // Equal spans start at the same time. So a long trace is compared only with its latest hours.
         let starts = arena
             .iter(&one.spans)

@@ -5,7 +5,7 @@
 //! covers the spans that the primary read; the columns of the page are not read again. This node always uses its own
 //! summaries and index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::commit::{SpansFrom, commit_pages};
+use super::gather::has_copy;
 use super::shipment::{ReceivedShipment, unpack};
 use crate::limits::{
     MAX_SHIPMENT_BYTES, SHIPMENT_APPLY_WAIT_MS, SHIPMENT_CALL_MS, SHIPMENT_RETRY_MS,
@@ -162,12 +163,15 @@ fn respond(reply: oneshot::Sender<Result<Bytes, String>>, taken: Result<u32, Str
 impl Receiver {
     /// Stores the pages that match, and returns the number of refused ones.
     async fn store(&self, bytes: Bytes) -> Result<u32, String> {
-        let received = self.shared.block(Stage::Page, move || unpack(bytes)).await;
-        let ReceivedShipment { write, traces } = received.map_err(|error| error.to_string())?;
+        let shared = Arc::clone(&self.shared);
+        let read = move || unpack(bytes).map(|it| (copied_traces(&shared, &it), it));
+        let received = self.shared.block(Stage::Page, read).await;
+        let (copied, ReceivedShipment { write, traces }) =
+            received.map_err(|error| error.to_string())?;
         let mut collected = self.collect(&write.tenant, traces).await?;
         let continuing = collected.values().flatten().filter(|kept| kept.has_earlier);
         let continuing = continuing.map(|kept| kept.trace_id).collect();
-        let (write, taken, refused) = select_pages(write, &mut collected);
+        let (write, taken, refused) = select_pages(write, &mut collected, &copied);
         // The traces of refused pages wait for pages that this node builds.
         self.notify_shards(paged_by_shard(&collected), AssemblerMessage::PagingFailed);
         meters::pages_accepted(write.pages.len() as u64);
@@ -265,11 +269,21 @@ fn paged_by_shard(collected: &Collected) -> BTreeMap<ShardId, Vec<PagedTrace>> {
     by_shard
 }
 
+/// The traces of a shipment that a copy may have brought already. Only a page that this node builds can leave their spans out.
+fn copied_traces(shared: &Shared, shipment: &ReceivedShipment) -> BTreeSet<(ShardId, TraceId)> {
+    let BlockWrite { tenant, bucket, .. } = &shipment.write;
+    let traces = shipment.traces.keys().copied();
+    traces
+        .filter(|&trace| has_copy(shared, tenant, *bucket, trace).unwrap_or(true))
+        .collect()
+}
+
 /// Splits a write. Returns the pages whose traces were all collected, with this node's summaries; the traces on them;
 /// and the number of refused pages. `collected` keeps the traces of refused pages.
 fn select_pages(
     write: BlockWrite,
     collected: &mut Collected,
+    copied: &BTreeSet<(ShardId, TraceId)>,
 ) -> (BlockWrite, BTreeMap<ShardId, Vec<PagedTrace>>, u32) {
     let mut selected = BlockWrite {
         pages: Vec::new(),
@@ -281,10 +295,10 @@ fn select_pages(
     for page in write.pages {
         let heads = page.fragments.iter().map(|fragment| fragment.head);
         let keys: Vec<_> = heads.map(|head| (head.shard, head.trace_id)).collect();
-        if let Some(why) = keys
-            .iter()
-            .find_map(|key| refusal_reason(collected.get(key), selected.bucket))
-        {
+        if let Some(why) = keys.iter().find_map(|key| {
+            let reason = refusal_reason(collected.get(key), selected.bucket);
+            reason.or(copied.contains(key).then_some(Differs::Paged))
+        }) {
             meters::page_refused(why.as_str());
             refused += 1;
             continue;

@@ -14,7 +14,7 @@
 //!   unreadable. One such page delays the whole bucket of that holder. A holder only remembers until its next restart
 //!   that its journal lost records.
 //! - Copied fragments get ids of their own (`Lsn::copied_from`): nodes divide traces into different fragments, so equal
-//!   ids do not mean equal spans. Where two copies still have one id, their spans are compared.
+//!   ids do not mean equal spans. So spans are compared, and those that the block has are left out.
 //!
 //! A trace of an older bucket that was dropped, and kept only in a later term, has no recorded holder and is not
 //! copied.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, SpanId, UnixNanos};
 use spandrel_model::otlp::RawContext;
+use spandrel_model::summary::TraceSummary;
 
 use crate::block::block_test::{self, DIR, fetch, open, page, spans, summary, tenant, trace};
 use crate::block::*;
@@ -71,9 +72,11 @@ fn a_fragment_is_copied_once_beside_a_copy_that_has_come_back() {
     let disks = [1, 2, 3].map(SimulatedDisk::new);
     let [source, other, target] = disks.each_ref().map(|disk| open(disk, 1));
     source.commit(&write("a", 1..2)).unwrap();
-    for (from, to) in [(&source, &other), (&other, &source), (&source, &target)] {
-        copy(from, to);
-    }
+    copy(&source, &other);
+    // A node of 0.2 stores it without a comparison.
+    let back = other.export(BUCKET, &|_| true, NodeId(6), PagePlace::default());
+    source.commit(&back.unwrap().write.unwrap()).unwrap();
+    copy(&source, &target);
     for (store, expected) in [(&source, &[3, 3][..]), (&target, &[3])] {
         let fragments = store.fragments(&tenant("a"), ShardId(1), trace(1)).unwrap();
         assert_eq!(
@@ -149,6 +152,42 @@ fn copies_with_one_id_and_other_spans_are_both_stored() {
     }
 }
 
+#[test]
+fn a_copy_stores_only_the_spans_that_the_fragments_of_its_trace_lack() {
+    let disks = [1, 2, 3, 4].map(SimulatedDisk::new);
+    let (whole, end) = (with_spans(&disks[0], 0..3), with_spans(&disks[1], 1..3));
+    let (divided, short) = (with_spans(&disks[2], 0..1), with_spans(&disks[3], 1..2));
+    copy_from(NodeId(6), &end, &divided);
+    for target in [&divided, &short] {
+        // A copy that was cut short begins again at another holder.
+        copy_from(NodeId(5), &whole, target);
+        copy_from(NodeId(7), &whole, target);
+        assert_eq!([1, 3].map(|it| rows_of(target, it)), [&[1, 2][..], &[3]]);
+        assert_eq!(span_ids(target, "a", 1), span_ids(&whole, "a", 1));
+    }
+}
+
+#[test]
+fn one_known_span_is_stored_again_for_a_summary_that_tells_more() {
+    let changes: [fn(&mut TraceSummary); 5] = [
+        |stored| stored.span_count -= 1,
+        |stored| stored.start.0 += 1,
+        |stored| stored.end.0 -= 1,
+        |stored| stored.truncated = false,
+        |stored| stored.decision.probability -= 1,
+    ];
+    for change in changes {
+        let [source, target] = [1, 2].map(|seed| open(&SimulatedDisk::new(seed), 1));
+        let mut write = write("a", 1..4);
+        write.summaries[0].truncated = true;
+        source.commit(&write).unwrap();
+        change(&mut write.summaries[0]);
+        target.commit(&write).unwrap();
+        copy(&source, &target);
+        assert_eq!([1, 3].map(|it| rows_of(&target, it)), [&[3, 1][..], &[3]]);
+    }
+}
+
 /// A node gave its own fragment the id of a copy that it held, and exported only one of them.
 #[test]
 fn a_fragment_is_exported_beside_a_copy_with_its_id_and_other_spans() {
@@ -190,11 +229,11 @@ fn fragments_of_selected_shards_are_copied_with_their_summaries() {
             .unwrap();
         assert_eq!(found.map(|found| found.span_count), copied.then_some(3));
     }
-    // A fragment that the target already had under its own id exists next to its copy.
+    // A fragment that the target already had under its own id is not stored again.
     let own = target
         .fragments(&tenant("b"), ShardId(1), trace(41))
         .unwrap();
-    assert_eq!(own.len(), 2);
+    assert_eq!(own.len(), 1);
     // Copying again changes nothing, even after a seal of the source.
     let before = target.buckets().unwrap()[0].spans;
     copy(&source, &target);

@@ -1,11 +1,13 @@
-//! Gives the fragments from another node ids that no fragment with other spans has.
+//! Compares the fragments from another node with those of the block, so that it neither stores spans again nor skips any.
 //!
-//! Two fragments can come with one id: it has only six bits of a node's id, and a node that has lost its block may divide
-//! a trace differently the second time. A commit skips an id that the block has, so their spans are compared first.
+//! Ids cannot tell that. A node that gets a shard back, or turns to another holder, has most spans under other ids already.
+//! And two fragments can come with one id: it has only six bits of a node's id, and a node that has lost its block may
+//! divide a trace differently the second time. A commit skips an id that the block has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spandrel_model::ids::Lsn;
+use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_model::summary::TraceSummary;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::block::error::{BlockError, corrupt};
@@ -14,12 +16,12 @@ use crate::block::store::BlockStore;
 use crate::block::write::commit::{BlockWrite, Key};
 use crate::page::{EncodedPage, PageError, PlacedFragment};
 
-/// The hashes of the spans of a fragment.
+/// The hashes of spans.
 type Spans = BTreeSet<u64>;
+type Trace = (ShardId, TraceId);
 
-/// The key that all copies of a fragment have in common.
-fn original((shard, trace, fragment): Key) -> Key {
-    (shard, trace, fragment.original())
+fn trace_of((shard, trace, _): Key) -> Trace {
+    (shard, trace)
 }
 
 fn key_of(stored: &FragmentLocation) -> Key {
@@ -31,9 +33,8 @@ fn invalid(_: PageError) -> BlockError {
 }
 
 impl BlockStore {
-    /// Changes the ids in a write from another node, so that [`Self::commit_over`] skips only spans that the block has. A
-    /// fragment whose id is taken, or that has another copy in the write, gets the id of a copy that has all its spans, or
-    /// else a free one. No other commit may come in between.
+    /// Removes the spans that the block has from a write of another node, and changes the ids of the remaining fragments,
+    /// so that [`Self::commit_over`] skips only spans that the block has. No other commit may come in between.
     ///
     /// # Errors
     /// When a disk or a database fails, or a page of the write is malformed.
@@ -45,99 +46,145 @@ impl BlockStore {
         let fragments = write.pages.iter().flat_map(|page| &page.fragments);
         let keys = fragments.map(|fragment| fragment.head.key());
         let keys = Vec::from_iter(keys.filter(|key| key.2.is_copied()));
-        let mut stored = self.stored_copies(write, &keys)?;
-        stored.retain(|one| !unreadable.contains(&one.page));
-        let contested = contested(&keys, &stored);
-        if contested.is_empty() {
-            return Ok(());
+        let mut stored = self.stored_fragments(write, &keys)?;
+        for of_trace in &mut stored {
+            of_trace.retain(|one| !unreadable.contains(&one.page));
         }
-        stored.retain(|one| contested.contains(&original(key_of(one))));
+        stored.retain(|of_trace| !of_trace.is_empty());
         let mut ids = Ids {
-            contested,
-            // The spans of a damaged fragment stay unknown, so they are stored again.
-            taken: stored.iter().map(|it| (key_of(it), Spans::new())).collect(),
+            with_newer_summary: self.with_newer_summary(write, &stored)?,
             ..Ids::default()
         };
+        let mut originals = BTreeSet::new();
+        for (shard, trace, fragment) in keys {
+            if !originals.insert((shard, trace, fragment.original())) {
+                ids.compared.entry((shard, trace)).or_default();
+            }
+        }
+        let stored = stored.concat();
+        // The spans of a damaged fragment stay unknown, so they are stored again.
+        let mut spans = vec![Spans::new(); stored.len()];
         self.visit_all(&stored, &mut |at, _, _, span| {
-            if let Some(spans) = stored.get(at).and_then(|it| ids.taken.get_mut(&key_of(it))) {
+            if let Some(spans) = spans.get_mut(at) {
                 spans.insert(xxh3_64(span));
             }
         })?;
+        for (key, spans) in stored.iter().map(key_of).zip(spans) {
+            let of_trace = ids.compared.entry(trace_of(key)).or_default();
+            of_trace.extend(&spans);
+            ids.taken.insert(key, spans);
+        }
         for page in std::mem::take(&mut write.pages) {
             write.pages.extend(ids.resolve(page)?);
         }
-        for summary in &mut write.summaries {
+        write.summaries.retain_mut(|summary| {
             let key = (summary.shard, summary.trace_id, summary.fragment);
-            summary.fragment = ids.chosen.get(&key).copied().unwrap_or(summary.fragment);
-        }
+            let chosen = ids.chosen.get(&key).copied();
+            let id = chosen.unwrap_or(Some(summary.fragment));
+            id.map(|id| summary.fragment = id).is_some()
+        });
         Ok(())
     }
 
-    /// The copied fragments that the block of a write has of these traces. Like a commit, it takes those for missing that
+    /// The fragments that the block of a write has of each of these traces. Like a commit, it takes those for missing that
     /// damage hides.
-    fn stored_copies(
+    fn stored_fragments(
         &self,
         write: &BlockWrite,
         keys: &[Key],
-    ) -> Result<Vec<FragmentLocation>, BlockError> {
-        let mut traces = Vec::from_iter(keys.iter().map(|&(shard, trace, _)| (shard, trace)));
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        let mut traces = Vec::from_iter(keys.iter().copied().map(trace_of));
         traces.sort_unstable();
         traces.dedup();
         let found = self.locate(write.bucket, &write.tenant, &traces, &|file| {
             Vec::from_iter((0..traces.len()).take_while(|_| file.bucket == write.bucket))
         });
-        let found = match found {
-            Err(error) if error.is_damage() => Vec::new(),
-            found => found?,
-        };
-        let all = found.into_iter().flatten();
-        Ok(all.filter(|one| one.fragment.is_copied()).collect())
+        match found {
+            Err(error) if error.is_damage() => Ok(Vec::new()),
+            found => found,
+        }
+    }
+
+    /// The fragments of a write whose summaries tell more than the stored one of their trace.
+    fn with_newer_summary(
+        &self,
+        write: &BlockWrite,
+        stored: &[Vec<FragmentLocation>],
+    ) -> Result<BTreeSet<Key>, BlockError> {
+        let mut newest = BTreeMap::new();
+        for summary in self.newest_summaries(stored) {
+            match summary {
+                Err(error) if error.is_damage() => {}
+                summary => newest.extend(summary?.map(|it| ((it.shard, it.trace_id), it))),
+            }
+        }
+        let newer = write.summaries.iter().filter(|copied| {
+            let stored = newest.get(&(copied.shard, copied.trace_id));
+            stored.is_none_or(|stored| adds_to(copied, stored))
+        });
+        Ok(newer
+            .map(|it| (it.shard, it.trace_id, it.fragment))
+            .collect())
     }
 }
 
-/// The originals of the fragments whose id is stored, or that have several copies among `keys`.
-fn contested(keys: &[Key], stored: &[FragmentLocation]) -> BTreeSet<Key> {
-    let stored = BTreeSet::from_iter(stored.iter().map(key_of));
-    let mut seen = BTreeSet::new();
-    let keys = keys.iter().copied();
-    keys.filter(|key| !seen.insert(original(*key)) || stored.contains(key))
-        .map(original)
-        .collect()
+/// Whether the other node knows of spans in other hours or archives, or of a greater probability.
+fn adds_to(copied: &TraceSummary, stored: &TraceSummary) -> bool {
+    copied.span_count > stored.span_count
+        || copied.start < stored.start
+        || copied.end > stored.end
+        || (copied.truncated && !stored.truncated)
+        || copied.decision.probability > stored.decision.probability
 }
 
 #[derive(Default)]
 struct Ids {
-    /// The originals whose copies are compared.
-    contested: BTreeSet<Key>,
-    /// Their copies in the block, and in the pages so far.
+    /// The traces that the block has, or of whose fragments the write has several copies, with their spans in the block.
+    compared: BTreeMap<Trace, Spans>,
+    /// Their fragments in the block, and in the pages so far.
     taken: BTreeMap<Key, Spans>,
     /// Their keys in the pages so far.
     written: BTreeSet<Key>,
-    /// The id of each copy, by the key that it came with.
-    chosen: BTreeMap<Key, Lsn>,
+    /// The fragments whose summaries the block needs.
+    with_newer_summary: BTreeSet<Key>,
+    /// The id of each copy, by the key that it came with; `None` if it adds nothing.
+    chosen: BTreeMap<Key, Option<Lsn>>,
 }
 
 impl Ids {
-    /// The page with the chosen ids, and without the fragments that an earlier one of the write has; `None` if none is left.
+    /// The page with the chosen ids, and without the spans that the block has and the fragments that an earlier one of the
+    /// write has; `None` if none is left.
     fn resolve(&mut self, page: EncodedPage) -> Result<Option<EncodedPage>, BlockError> {
-        let is_contested =
-            |one: &&PlacedFragment| self.contested.contains(&original(one.head.key()));
-        let (compared, others): (Vec<_>, Vec<_>) = page.fragments.iter().partition(is_contested);
+        let is_compared = |one: &&PlacedFragment| {
+            one.head.fragment.is_copied() && self.compared.contains_key(&trace_of(one.head.key()))
+        };
+        let (compared, others): (Vec<_>, Vec<_>) = page.fragments.iter().partition(is_compared);
         if compared.is_empty() {
             return Ok(Some(page));
         }
-        let mut spans = vec![Spans::new(); compared.len()];
+        let mut hashes = vec![Vec::new(); compared.len()];
         page.visit(&compared, None, &mut |at, _, span| {
-            if let Some(spans) = spans.get_mut(at) {
-                spans.insert(xxh3_64(span));
+            if let Some(hashes) = hashes.get_mut(at) {
+                hashes.push(xxh3_64(span));
             }
         })
         .map_err(invalid)?;
         let mut kept = Vec::from_iter(others.into_iter().copied());
-        for (mut fragment, spans) in compared.into_iter().copied().zip(spans) {
-            fragment.head.fragment = self.choose(fragment.head.key(), spans)?;
+        for (mut fragment, hashes) in compared.into_iter().copied().zip(hashes) {
+            let key = fragment.head.key();
+            let (rows, spans) = self.needed_rows(&fragment, &hashes);
+            if rows.is_empty() {
+                self.chosen.insert(key, None);
+                continue;
+            }
+            fragment.head.fragment = self.choose(key, spans)?;
             if self.written.insert(fragment.head.key()) {
-                kept.push(fragment);
+                let runs = rows.chunk_by(|row, next| row + 1 == *next);
+                kept.extend(runs.map(|run| PlacedFragment {
+                    first_row: run[0],
+                    rows: run[run.len() - 1] - run[0] + 1,
+                    ..fragment
+                }));
             }
         }
         kept.sort_unstable_by_key(|fragment| fragment.first_row);
@@ -148,16 +195,28 @@ impl Ids {
         rebuilt.transpose().map_err(invalid)
     }
 
+    /// The rows of a fragment that the block lacks, with their spans. A summary is stored only with a fragment, so a newer
+    /// one needs at least one row.
+    fn needed_rows(&self, fragment: &PlacedFragment, hashes: &[u64]) -> (Vec<u32>, Spans) {
+        let key = fragment.head.key();
+        let stored = self.compared.get(&trace_of(key));
+        let rows = || (fragment.first_row..).zip(hashes.iter().copied());
+        let is_new = |(_, hash): &(u32, u64)| stored.is_none_or(|stored| !stored.contains(hash));
+        if self.with_newer_summary.contains(&key) && !rows().any(|row| is_new(&row)) {
+            return rows().take(1).unzip();
+        }
+        rows().filter(is_new).unzip()
+    }
+
     /// The id of a copy that has all these spans, or else a free one.
-    fn choose(&mut self, key: Key, spans: Spans) -> Result<Lsn, BlockError> {
-        let (shard, trace, given) = key;
+    fn choose(&mut self, (shard, trace, given): Key, spans: Spans) -> Result<Lsn, BlockError> {
         let spans_of = |id: &Lsn| self.taken.get(&(shard, trace, *id));
         let has_all = |id: &Lsn| spans_of(id).is_some_and(|has| spans.is_subset(has));
         let id = given.ids_of_copies().find(has_all);
         let id = id.or_else(|| given.ids_of_copies().find(|id| spans_of(id).is_none()));
         let id = id.ok_or_else(|| corrupt("number of the copies of a fragment"))?;
         self.taken.entry((shard, trace, id)).or_insert(spans);
-        self.chosen.insert(key, id);
+        self.chosen.insert((shard, trace, given), Some(id));
         Ok(id)
     }
 }
