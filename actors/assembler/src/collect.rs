@@ -16,6 +16,7 @@ use spandrel_model::limits::{
 use spandrel_model::policy::Upstream;
 
 use super::counting::{Arrival, NewSpan};
+use super::decide::budget;
 use super::entry::{Entry, NO_CLASS, Phase, Row, RowInsertion};
 use super::state::{Applied, ShardState, Step};
 use crate::limits::FREE_CONTEXT_BYTES;
@@ -67,6 +68,8 @@ impl ShardState {
         let mut passed_on: SmallVec<[u32; 16]> = SmallVec::new();
         let (before, spans_before, bytes_before) =
             (entry.memory_bytes(), entry.span_count(), entry.bytes);
+        let span_bytes_before = entry.span_bytes();
+        let has_budget = budget(&self.tenants[entry.tenant as usize], step).is_some();
         let policy = settings.policy(entry.policy_version);
         let is_observed = policy.set().version() == entry.policy_version;
         let scanned_for = settings.rules().interests().added();
@@ -144,6 +147,11 @@ impl ShardState {
                 context_seen = span.context;
                 let stored = context.stored_bytes().saturating_sub(FREE_CONTEXT_BYTES);
                 entry.bytes += stored as u64;
+                entry.context_bytes += stored as u64;
+                if has_budget {
+                    let contexts = entry.contexts.get_or_insert_default();
+                    contexts.insert(&context.of(&batch.buffer));
+                }
                 self.add_attributes(&mut entry, batch, context.attributes, settings);
             }
             self.add_attributes(&mut entry, batch, span.attributes, settings);
@@ -170,8 +178,11 @@ impl ShardState {
             Phase::Open | Phase::Unconfirmed(_) => {}
         }
         let is_charged = matches!(arrival, Arrival::Own | Arrival::Tried);
-        if is_charged && applied.late > 0 && entry.is_kept_or_about_to() {
-            self.charge_budget(&entry, entry.bytes - bytes_before, step);
+        if applied.late > 0 && entry.is_kept_or_about_to() {
+            if is_charged {
+                self.charge_budget(&entry, entry.span_bytes() - span_bytes_before, step);
+            }
+            entry.contexts = None;
         }
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         self.slots[slot as usize] = Some(entry);

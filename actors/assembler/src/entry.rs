@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::ids::{Bucket, Lsn, SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_SUMMARY_CLASSES;
-use spandrel_model::policy::{LeafBits, Upstream, ValueKeys};
+use spandrel_model::policy::{Contexts, LeafBits, Upstream, ValueKeys};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::continued::{Check, MissedDrop};
@@ -138,7 +138,12 @@ pub(crate) struct Entry {
     pub(crate) value_keys: ValueKeys,
     /// Threshold and randomness of earlier samplers, from the trace's `tracestate`.
     pub(crate) upstream: Option<Upstream>,
+    /// The bytes of its spans, and `context_bytes`.
     pub(crate) bytes: u64,
+    /// The bytes of its resources and scopes beyond the free ones.
+    pub(crate) context_bytes: u64,
+    /// The resources and scopes that the tenant's budget may not have paid for, if it has one.
+    pub(crate) contexts: Option<Box<Contexts>>,
     pub(crate) error_count: u32,
     /// Row of the root: the earliest span without a parent, else the earliest span.
     pub(crate) root_row: u32,
@@ -202,6 +207,8 @@ impl Entry {
             value_keys: ValueKeys::new(),
             upstream: None,
             bytes: 0,
+            context_bytes: 0,
+            contexts: None,
             error_count: 0,
             root_row: 0,
             root_start: UnixNanos(u64::MAX),
@@ -413,6 +420,11 @@ impl Entry {
         u32::try_from(self.rows.len()).unwrap_or(u32::MAX)
     }
 
+    /// Bytes of its spans without duplicates.
+    pub(crate) fn span_bytes(&self) -> u64 {
+        self.bytes - self.context_bytes
+    }
+
     pub(crate) fn size(&self) -> EntrySize {
         EntrySize {
             trace_id: self.trace_id,
@@ -453,7 +465,8 @@ impl Entry {
         } else {
             0
         };
-        let parts = rows + table + symbols + keys + references + phase;
+        let contexts = self.contexts.as_ref().map_or(0, |it| it.memory_bytes());
+        let parts = rows + table + symbols + keys + contexts + references + phase;
         ENTRY_BASE_BYTES + parts as u64 + self.calls.memory_bytes()
     }
 }

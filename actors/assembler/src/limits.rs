@@ -1,7 +1,7 @@
 //! Limits of this crate, each with its unit and reason.
 
-/// Bytes of a resource and its scope that are not charged to a trace, because many traces share common ones. The rest
-/// is charged to each trace that has the resource: a paging job holds all of it in memory.
+/// Bytes of a resource and its scope that do not count to the size of a trace, because many traces share common ones. The
+/// rest counts for each trace that has the resource: a paging job holds all of it in memory.
 pub const FREE_CONTEXT_BYTES: usize = 1_024;
 /// Number of policy sets that entries can refer to. Entries of an older set are decided by the oldest of these.
 pub const MAX_LIVE_POLICIES: usize = 8;

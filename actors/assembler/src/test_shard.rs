@@ -42,6 +42,8 @@ pub(crate) struct TestSpan {
     pub(crate) id: u64,
     pub(crate) parent: u64,
     pub(crate) service: &'static str,
+    /// The `process.command_line` of its resource.
+    pub(crate) command: Option<&'static str>,
     pub(crate) name: &'static str,
     pub(crate) start_ms: u64,
     pub(crate) duration_ms: u64,
@@ -58,6 +60,7 @@ pub(crate) fn span(id: u64, parent: u64) -> TestSpan {
         id,
         parent,
         service: "shop",
+        command: None,
         name: "GET /",
         start_ms: 1_000,
         duration_ms: 10,
@@ -184,7 +187,11 @@ impl TestShard {
                 }),
                 ..Span::default()
             };
-            of_service(span.service, [otlp])
+            let mut spans = of_service(span.service, [otlp]);
+            let command = span.command.map(|it| text("process.command_line", it));
+            let resource = spans.resource.get_or_insert_default();
+            resource.attributes.extend(command);
+            spans
         });
         let bytes = Bytes::from(encoded(resource_spans));
         scan_request(bytes, self.tenant.clone(), self.now, self.settings.rules())

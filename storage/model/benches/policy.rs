@@ -103,6 +103,8 @@ fn pass(bound: &BoundPolicy, batch: &SpanBatch, limiters: &mut Limiters, now: &m
                 pressure: 0,
                 keys: &[],
                 budget: None,
+                context_bytes: 0,
+                contexts: None,
             };
             let decision = bound.set().decide(&facts, limiters, UnixNanos(*now));
             kept += u32::from(decision.policy != u16::MAX);

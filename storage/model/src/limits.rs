@@ -205,6 +205,11 @@ pub const MAX_REGEX_DEPTH: u32 = 50;
 pub const MIN_DECISION_MS: u64 = 10;
 /// Bytes of the keys that a `dynamic` policy or the budgets know, for which a dry run takes credit.
 pub const KEY_TABLE_BYTES: usize = 256 * 1_024;
+/// Pairs of a resource and a scope that a node remembers as paid for, in equal parts for the tenants with a budget. Each takes
+/// at most 16 bytes.
+pub const PAID_CONTEXTS: usize = 32_768;
+/// The least number of those that it remembers for one tenant.
+pub const LEAST_PAID_CONTEXTS: usize = 1_024;
 /// Examples that a dry run gives of the traces that would be gained or lost: enough to open a few.
 pub const DRY_RUN_EXAMPLES: usize = 10;
 /// Most operations that a dry run lists as lost: with the longest names they take 200 KiB.

@@ -159,6 +159,8 @@ impl VerdictRecord {
             pressure: self.pressure,
             keys: &[],
             budget: None,
+            context_bytes: 0,
+            contexts: None,
         }
     }
 }

@@ -158,6 +158,8 @@ fn a_trace_is_kept_if_and_only_if_a_search_finds_it() {
                 pressure: 0,
                 keys: &[],
                 budget: None,
+                context_bytes: 0,
+                contexts: None,
             };
             assert_eq!(policy.observe_filters(&scan, &rows, 0), facts.bits);
             let is_kept = set.recompute(&facts, &[]).verdict == Verdict::Keep;

@@ -39,7 +39,7 @@ impl ShardState {
 
     /// The facts that a policy decides on: those of the entry and, for an entry with only late spans, those of its history
     /// and its verdict. They include the tier of the tenant, but not the keys, which only limiters need.
-    pub(super) fn facts<'a>(&'a self, entry: &Entry, step: &Step<'_>) -> TraceFacts<'a> {
+    pub(super) fn facts<'a>(&'a self, entry: &'a Entry, step: &Step<'_>) -> TraceFacts<'a> {
         let tenant = &self.tenants[entry.tenant as usize];
         let mut facts = TraceFacts {
             tenant,
@@ -53,11 +53,13 @@ impl ShardState {
             },
             span_count: entry.span_count(),
             bytes: entry.bytes,
+            context_bytes: entry.context_bytes,
             error: entry.error_count > 0,
             upstream: entry.upstream,
             pressure: step.pressure,
             keys: &[],
             budget: budget(tenant, step),
+            contexts: entry.contexts.as_deref(),
         };
         if let Some(record) = entry.verdict().filter(|_| entry.partial) {
             if record.policy_version == entry.policy_version {
@@ -228,14 +230,14 @@ impl ShardState {
     ) {
         if let Some(entry) = self.slots[slot as usize].as_ref() {
             let earlier_spans = record.span_count.saturating_sub(entry.span_count());
-            let bytes = entry.bytes + u64::from(earlier_spans) * ASSUMED_SPAN_BYTES;
+            let bytes = entry.span_bytes() + u64::from(earlier_spans) * ASSUMED_SPAN_BYTES;
             self.charge_budget(entry, bytes, step);
         }
         self.add_earlier_references(slot, &record);
         self.submit(slot, record, effects);
     }
 
-    /// Takes bytes of a trace from its tenant's budget, if there is one.
+    /// Takes bytes of spans, and what is due for the resources and scopes of their entry, from its tenant's budget, if there is one.
     pub(super) fn charge_budget(&self, entry: &Entry, bytes: u64, step: &Step<'_>) {
         if budget(&self.tenants[entry.tenant as usize], step).is_some() {
             let facts = self.facts(entry, step);
@@ -545,7 +547,7 @@ fn tier_bits(set: &PolicySet, tenant: &TenantId, entry: &Entry, step: &Step<'_>)
 }
 
 /// The tenant's limit of kept bytes a day.
-fn budget(tenant: &TenantId, step: &Step<'_>) -> Option<u64> {
+pub(super) fn budget(tenant: &TenantId, step: &Step<'_>) -> Option<u64> {
     let is_used = step.limits.has_any(&[Limit::KeptBytesPerDay]);
     is_used.then(|| step.limits.of(tenant).value(Limit::KeptBytesPerDay))?
 }

@@ -128,3 +128,36 @@ fn a_rare_operation_or_value_deep_in_a_trace_is_preferred() {
     assert_eq!(probability(242, "select", "/refund"), Some(CERTAIN));
     assert!(probability(243, "select", "/cart").unwrap() < CERTAIN / 5);
 }
+
+/// The bytes of a resource beyond 1 KiB were charged to each trace, but cost counts them once an hour.
+#[test]
+fn a_resource_that_traces_share_is_charged_once() {
+    let large = |number: u8| &*format!("{number:03}").repeat(700).leak();
+    let kept = |command: &dyn Fn(u8) -> &'static str| {
+        let (mut shard, mut kept) = (with_least_budget(KEEP_ALL_POLICY), 0);
+        for trace in 1..=200 {
+            let command = Some(command(trace));
+            // The second span is late if the trace is kept early.
+            for id in 1..=2 {
+                shard.send(
+                    trace,
+                    &[TestSpan {
+                        command,
+                        ..span(id, id - 1)
+                    }],
+                );
+            }
+            let verdicts = decide_all(&mut shard);
+            kept += verdicts
+                .iter()
+                .filter(|it| it.verdict == Verdict::Keep)
+                .count();
+            shard.now = shard.now.plus(20 * SECOND);
+        }
+        kept
+    };
+    // Each trace has 31 s of earnings, 360 bytes, and two spans of about 60. All earnings pay for 32 with a resource of their own.
+    let (shared, own) = (kept(&|_| large(0)), kept(&large));
+    assert!(shared > 180, "{shared}");
+    assert!((25..=40).contains(&own), "{own}");
+}

@@ -198,7 +198,7 @@ impl ScratchShard {
         trace.has_unlisted_operations |= union.is_none() || entry.truncated;
         trace.has_error |= entry.error_count > 0;
         if is_first {
-            trace.bytes = entry.bytes;
+            trace.bytes = entry.span_bytes();
             let hashes = entry.rows.iter().map(|row| row.hash());
             self.traces.keep_spans(place, hashes);
         }

@@ -1,6 +1,7 @@
 //! Writes spans as `TracesData`.
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::number;
 use super::wire::{bytes_field_len, put_bytes_field};
@@ -16,6 +17,18 @@ pub struct RawContext<'a> {
     pub scope: &'a [u8],
     /// `ScopeSpans.schema_url`.
     pub scope_schema_url: &'a [u8],
+}
+
+impl RawContext<'_> {
+    /// The bytes that it has in reports of cost and in budgets.
+    pub(crate) fn cost_bytes(&self) -> usize {
+        self.resource.len() + self.scope.len()
+    }
+
+    /// The hash of these bytes.
+    pub(crate) fn cost_hash(&self) -> u64 {
+        xxh3_64_with_seed(self.scope, xxh3_64(self.resource))
+    }
 }
 
 /// Builds a `TracesData` (or `ExportTraceServiceRequest`, which has the same wire form) from spans. Consecutive spans

@@ -10,7 +10,7 @@ use super::PolicySet;
 use super::decide::leaf::{LeafTest, ValueTest};
 use crate::error::PortError;
 use crate::ids::{TenantId, TraceId, UnixNanos};
-use crate::limits::{DRY_RUN_EXAMPLES, KEY_TABLE_BYTES, MAX_REGEX_BYTES};
+use crate::limits::{DRY_RUN_EXAMPLES, KEY_TABLE_BYTES, MAX_REGEX_BYTES, PAID_CONTEXTS};
 use crate::search::Receipt;
 
 /// Replays the journals of the cluster under another policy.
@@ -244,7 +244,7 @@ impl PolicySet {
             LeafTest::Filter(..) => 1,
             _ => 0,
         });
-        let tables = (self.limiters().len() + 1) * KEY_TABLE_BYTES;
+        let tables = (self.limiters().len() + 1) * KEY_TABLE_BYTES + 16 * PAID_CONTEXTS;
         (patterns.sum::<usize>() * MAX_REGEX_BYTES + tables + 4 * self.yaml().len()) as u64
     }
 }

@@ -32,6 +32,7 @@ pub use flows::{Flows, LINKED};
 pub use import::{Import, import_collector};
 pub use limiters::Limiters;
 pub use limiters::bucket::Bucket as TokenBucket;
+pub use limiters::contexts::Contexts;
 pub use set::PolicySet;
 
 /// The policy of a new cluster: keep traces with errors and those slower than 1 s; keep up to 100 healthy traces a

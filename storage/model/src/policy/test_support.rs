@@ -164,6 +164,8 @@ impl TestTrace {
             pressure: 0,
             keys: &[],
             budget: None,
+            context_bytes: 0,
+            contexts: None,
         }
     }
 }

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
 use super::keys::value_bytes;
 use crate::ids::UnixNanos;
 use crate::otlp::RawContext;
@@ -20,8 +18,7 @@ pub(super) struct ContextId(u64, u64);
 
 impl ContextId {
     pub(super) fn new(context: &RawContext<'_>, start: UnixNanos) -> Self {
-        let hash = xxh3_64_with_seed(context.scope, xxh3_64(context.resource));
-        Self(start.0 / HOUR_NANOS, hash)
+        Self(start.0 / HOUR_NANOS, context.cost_hash())
     }
 }
 

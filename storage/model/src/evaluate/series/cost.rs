@@ -122,7 +122,7 @@ impl CostTable {
     fn divided(&mut self, context: &RawContext<'_>, users: &Users<'_>) -> (f64, Vec<(Value, f64)>) {
         let spans: f64 = users.weights.values().sum();
         let weighted = |bytes: usize, weight: f64| bytes as f64 * weight / users.count;
-        let bytes = context.resource.len() + context.scope.len();
+        let bytes = context.cost_bytes();
         let mut parts = Vec::new();
         if self.by == CostBy::Key {
             for (key, bytes) in context_keys(context) {

@@ -6,6 +6,7 @@ use super::keys::SamplingKey;
 use super::leaf::LeafBits;
 use super::upstream::Upstream;
 use crate::ids::{TenantId, TraceId, UnixNanos};
+use crate::policy::Contexts;
 use crate::verdict::{LimiterReading, Verdict};
 
 /// Everything that a policy can read of a trace. All of it is recorded in the verdict or in the journal, so that a
@@ -25,8 +26,10 @@ pub struct TraceFacts<'a> {
     pub end: UnixNanos,
     /// Number of its spans, without duplicates.
     pub span_count: u32,
-    /// Total size of its spans in bytes.
+    /// Total size of its spans in bytes, and `context_bytes`.
     pub bytes: u64,
+    /// The bytes that large resources and scopes add to its size. A budget counts `contexts` instead.
+    pub context_bytes: u64,
     /// True when some span has the status `error`. All other traces are called healthy.
     pub error: bool,
     /// Earlier samplers' threshold and randomness, from its `tracestate`.
@@ -38,6 +41,8 @@ pub struct TraceFacts<'a> {
     pub keys: &'a [SamplingKey],
     /// The tenant's limit `kept_bytes_per_day`.
     pub budget: Option<u64>,
+    /// Its resources and scopes, if the tenant has that limit.
+    pub contexts: Option<&'a Contexts>,
 }
 
 /// The result of a sampling decision.

@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::allocation::Allocation;
+use super::contexts::Paid;
 use super::rarity::KeyCounts;
 use super::rate::{Minutes, Rate, Seconds};
 use crate::ids::{TenantId, UnixNanos};
+use crate::limits::{LEAST_PAID_CONTEXTS, PAID_CONTEXTS};
 use crate::policy::decide::facts::TraceFacts;
 use crate::policy::decide::keys::Sources;
 use crate::policy::decide::probability::from_fraction;
@@ -52,6 +54,7 @@ struct Account {
     seconds: Seconds,
     /// Healthy traces, and those with errors.
     demands: [Demand; 2],
+    paid: Paid,
 }
 
 /// The bytes a second that the policy keeps of healthy traces, or of those with errors.
@@ -111,16 +114,29 @@ impl Account {
         }
     }
 
-    fn pay(&mut self, bytes: u64, is_error: bool) {
+    /// The bytes that keeping a trace would add.
+    fn price(&self, facts: &TraceFacts<'_>) -> u64 {
+        let spans = facts.bytes.saturating_sub(facts.context_bytes);
+        spans.saturating_add(self.due_for_contexts(facts))
+    }
+
+    fn due_for_contexts(&self, facts: &TraceFacts<'_>) -> u64 {
+        facts.contexts.map_or(0, |contexts| self.paid.due(contexts))
+    }
+
+    fn pay(&mut self, bytes: u64, facts: &TraceFacts<'_>) {
         self.savings -= bytes as f64;
-        if is_error {
+        if facts.error {
             self.error_allowance -= bytes as f64;
+        }
+        if let Some(contexts) = facts.contexts {
+            self.paid.add(contexts);
         }
     }
 
-    /// The greatest probability for a trace of this size. Rates say nothing about large traces that come minutes apart.
-    fn affordable_probability(&self, bytes: u64) -> f64 {
-        self.allowed() * SPENDING_SECONDS / bytes.max(1) as f64
+    /// The greatest probability for a trace of its size. Rates say nothing about large traces that come minutes apart.
+    fn affordable_probability(&self, facts: &TraceFacts<'_>) -> f64 {
+        self.allowed() * SPENDING_SECONDS / self.price(facts).max(1) as f64
     }
 }
 
@@ -147,6 +163,7 @@ impl Budgets {
     /// The account of the trace's tenant as of now, with the counts of keys.
     fn account(&mut self, facts: &TraceFacts<'_>) -> Option<(&mut Account, &mut KeyCounts)> {
         let earned = facts.budget?.max(1) as f64 * self.part / DAY_SECONDS;
+        let most_paid = (PAID_CONTEXTS / self.accounts.len().max(1)).max(LEAST_PAID_CONTEXTS);
         let account = super::entry_of(&mut self.accounts, facts.tenant, || Account {
             earned,
             savings: earned * FIRST_SAVINGS_SECONDS,
@@ -154,8 +171,10 @@ impl Budgets {
             advanced_to: self.now,
             seconds: Seconds::default(),
             demands: Default::default(),
+            paid: Paid::default(),
         });
         account.advance(earned, self.now);
+        account.paid.advance(self.now, most_paid);
         Some((account, &mut self.counts))
     }
 
@@ -163,7 +182,7 @@ impl Budgets {
     pub(super) fn thins(&mut self, facts: &TraceFacts<'_>) -> bool {
         self.account(facts).is_some_and(|(account, _)| {
             account.affordable_share(facts.error) < 1.0
-                || account.affordable_probability(facts.bytes) < 1.0
+                || account.affordable_probability(facts) < 1.0
         })
     }
 
@@ -172,7 +191,7 @@ impl Budgets {
         let Some((account, counts)) = self.account(facts) else {
             return CERTAIN;
         };
-        let mut factor = account.affordable_probability(facts.bytes);
+        let mut factor = account.affordable_probability(facts);
         let even = account.affordable_share(facts.error);
         if even < 1.0 {
             let demand = &mut account.demands[usize::from(facts.error)];
@@ -185,20 +204,22 @@ impl Budgets {
     /// Counts a trace that the policy keeps, and pays for it if the budget has kept it too.
     pub(super) fn count(&mut self, facts: &TraceFacts<'_>, is_kept: bool) {
         if let Some((account, counts)) = self.account(facts) {
+            let bytes = account.price(facts);
             let demand = &mut account.demands[usize::from(facts.error)];
-            demand.decided.add(facts.bytes);
-            demand.allocation.add(counts.count(facts), facts.bytes);
+            demand.decided.add(bytes);
+            demand.allocation.add(counts.count(facts), bytes);
             if is_kept {
-                account.pay(facts.bytes, facts.error);
+                account.pay(bytes, facts);
             }
         }
     }
 
-    /// Pays for bytes of a trace that are kept in any case.
+    /// Pays for bytes of spans that are kept in any case, and for the contexts of their trace.
     pub(super) fn charge(&mut self, facts: &TraceFacts<'_>, bytes: u64) {
         if let Some((account, _)) = self.account(facts) {
+            let bytes = bytes + account.due_for_contexts(facts);
             account.demands[usize::from(facts.error)].charged.add(bytes);
-            account.pay(bytes, facts.error);
+            account.pay(bytes, facts);
         }
     }
 }

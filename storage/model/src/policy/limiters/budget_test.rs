@@ -2,11 +2,14 @@
 
 #![allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)]
 
+use std::collections::BTreeSet;
+
 use super::Limiters;
 use super::dynamic_test::{Kind, operation};
 use crate::ids::UnixNanos;
-use crate::policy::TraceFacts;
+use crate::otlp::RawContext;
 use crate::policy::test_support::{TestTrace, mixed_id, set};
+use crate::policy::{Contexts, TraceFacts};
 use crate::splitmix;
 use crate::verdict::{CERTAIN, Verdict};
 
@@ -191,6 +194,45 @@ fn an_hourly_burst_within_the_budget_is_kept_whole() {
         assert!(
             hour == 0 || decision.probability == CERTAIN,
             "trace {number}"
+        );
+    }
+}
+
+/// Each process keeps its resource of 3 kB for so many traces of 1 kB, and the traffic is five times the budget in spans alone.
+#[test]
+fn spans_and_each_resource_once_an_hour_add_up_to_the_budget() {
+    for traces_of_process in [1, 10, 1_000_000] {
+        let (set, budget) = (set(ALL), DAY * 2 * 1_000 / 5);
+        let mut limiters = Limiters::new(&set);
+        let (mut span_bytes, mut resources) = (0, BTreeSet::new());
+        for number in 0..6 * HOUR * 2 {
+            let process = number / traces_of_process;
+            let (resource, mut contexts) = (process.to_le_bytes().repeat(375), Contexts::default());
+            contexts.insert(&RawContext {
+                resource: &resource,
+                ..RawContext::default()
+            });
+            let trace = TestTrace {
+                trace_id: mixed_id(number),
+                bytes: 3_000,
+                ..TestTrace::default()
+            };
+            let facts = TraceFacts {
+                budget: Some(budget),
+                context_bytes: 2_000,
+                contexts: Some(&contexts),
+                ..trace.facts()
+            };
+            let now = UnixNanos(number * 500 * UnixNanos::PER_MILLI);
+            if set.decide(&facts, &mut limiters, now).verdict == Verdict::Keep {
+                span_bytes += 1_000;
+                resources.insert((number / 2 / HOUR, process));
+            }
+        }
+        let share = (span_bytes + 3_000 * resources.len()) as f64 * 4.0 / budget as f64;
+        assert!(
+            (share - 1.0).abs() < 0.03,
+            "{share} with {traces_of_process}"
         );
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod bucket;
 mod budget;
 #[cfg(test)]
 mod budget_test;
+pub(crate) mod contexts;
 mod dynamic;
 #[cfg(test)]
 mod dynamic_test;
@@ -147,7 +148,8 @@ impl Limiters {
         self.budgets.thins(facts)
     }
 
-    /// Takes bytes of a trace from the tenant's budget that are kept in any case: late spans and promotions.
+    /// Takes `bytes` of spans from the tenant's budget that are kept in any case, as late spans and promotions are, and what is
+    /// due for the trace's resources and scopes.
     pub fn charge_budget(&mut self, facts: &TraceFacts<'_>, bytes: u64, now: UnixNanos) {
         self.budgets.advance(now);
         self.budgets.charge(facts, bytes);
