@@ -6,7 +6,9 @@ use std::ops::RangeInclusive;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::RowsError;
 use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
-use spandrel_model::search::{MissingPart, Receipt, SearchOrder};
+use spandrel_model::search::{
+    DROPS_HAVE_EXPIRED, MissingPart, Receipt, SPANS_ARE_UNCONFIRMED, SearchOrder,
+};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_storage::block::BlockError;
 
@@ -47,9 +49,10 @@ pub(crate) enum Gap {
              those from before are left out until the recovery window has passed"
     )]
     EarlierDrops,
-    #[error(
-        "this replica has newer spans of the trace, which the shard's primary has not confirmed"
-    )]
+    /// The first spans of a dropped trace have left the journal, and later ones have not.
+    #[error("{}", DROPS_HAVE_EXPIRED)]
+    Expired,
+    #[error("{}", SPANS_ARE_UNCONFIRMED)]
     Unconfirmed,
     #[error(
         "the other replicas have not confirmed the decision on some traces since this node started, so these may yet be dropped"

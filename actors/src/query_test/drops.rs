@@ -202,3 +202,49 @@ async fn older_nodes_are_passed_over_or_named_where_they_can_be_wrong() {
     }
     stop_all(nodes.map(|node| node.node)).await;
 }
+
+/// A fetch called the expired spans damaged. So a search left the trace out, and advised more time.
+#[tokio::test(start_paused = true)]
+async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left() {
+    let cluster = Cluster::new();
+    let first = found_with_two_replicas(&cluster).await;
+    keep_only_errors(&first).await;
+    let part = |id| Vec::from_iter((1..=15).map(|trace| span(trace, id, id - 1)));
+    first.send(&tenant(), &part(1)).await;
+    pass(20).await;
+    let nodes = grow(&cluster, first).await;
+    let mut spans_left = Vec::new();
+    for step in 0..10 {
+        cluster.clock.jump(HOUR / 6);
+        pass(15).await;
+        // Commits close the slices of journals, so that these can expire.
+        let mut spans = Vec::from_iter((0..8).map(|it| span(100 + 8 * step + it, 1, 0)));
+        if [0, 2].contains(&step) {
+            spans.extend(part(2 + step));
+        }
+        nodes[1].send(&tenant(), &spans).await;
+        pass(15).await;
+
+        let search = SearchRequest {
+            include_dropped: true,
+            ..search_for("{} | count() > 0", 500)
+        };
+        let port = nodes[usize::from(step) % 3].node.query();
+        let mut answer = port.search(search).await.unwrap();
+        answer.traces.retain(|it| it.trace_id < id(100));
+        let mut missing = answer.receipt.missing;
+        for found in &answer.traces {
+            let Ok(TraceLookup::Found(fetched)) = port.trace(&tenant(), found.trace_id).await
+            else {
+                panic!("{found:?}");
+            };
+            missing.extend(fetched.missing);
+        }
+        missing.retain(|part| part.reason != DROPS_HAVE_EXPIRED);
+        assert_eq!(missing, [], "step {step}");
+        spans_left.push(answer.traces.iter().map(|it| it.span_count).sum::<u32>());
+    }
+    spans_left.dedup();
+    assert_eq!(spans_left, [30, 45, 30, 15, 0]);
+    stop_all(nodes.map(|one| one.node)).await;
+}

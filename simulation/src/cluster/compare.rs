@@ -6,6 +6,7 @@ use std::sync::Arc;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::Query;
+use spandrel_model::search::SPANS_ARE_UNCONFIRMED;
 use spandrel_model::verdict::Verdict;
 
 use super::fleet::Fleet;
@@ -56,7 +57,7 @@ pub(super) async fn copies_stay(fleet: &Fleet) -> Result<(), Violation> {
             let seen = observe(&fleet.world, &query, &trace.tenant, trace.trace_id).await;
             // The last records of a former replica are never confirmed to it. They count as no copy.
             let is_unconfirmed =
-                |error: &PortError| error.to_string().ends_with("has not confirmed");
+                |error: &PortError| error.to_string().ends_with(SPANS_ARE_UNCONFIRMED);
             if has_left(node) && seen.as_ref().is_err_and(is_unconfirmed) {
                 continue;
             }

@@ -9,7 +9,9 @@ use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
-use spandrel_model::search::{ColdReads, FoundTrace, Receipt, SearchRequest, TraceState};
+use spandrel_model::search::{
+    ColdReads, DROPS_HAVE_EXPIRED, FoundTrace, Receipt, SearchRequest, TraceState,
+};
 use spandrel_model::tenancy::Limit;
 use spandrel_runtime::{Shared, Stage, TraceSpans, describe};
 use tokio::time::{Instant, timeout_at};
@@ -221,13 +223,12 @@ impl Fetching<'_> {
             }
         }
         let spans = whole.spans;
-        // After the recovery window, journals lose a dropped trace part by part. No further attempt would find the rest.
-        let is_within_window =
-            |drop: &DecisionView| self.coordinator.local().is_within_window(drop.decided_at);
-        let has_expired = answer.state == TraceState::Dropped
-            && !answer.decision.as_ref().is_none_or(is_within_window);
-        let is_short = spans.len() < known_spans.max(answer.span_count) as usize;
-        if is_short && !answer.is_complete() && !has_expired {
+        // No further attempt would find the spans that have expired.
+        let is_unread = answer
+            .missing
+            .iter()
+            .any(|part| part.reason != DROPS_HAVE_EXPIRED);
+        if is_unread && spans.len() < known_spans.max(answer.span_count) as usize {
             return Err(Gap::Damaged.into());
         }
         Ok(Some(Fetched {

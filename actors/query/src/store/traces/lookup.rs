@@ -214,7 +214,9 @@ impl Store {
             return Ok(Err(TraceAbsence::Dropped(drop.clone())));
         }
         let expected = expected_spans(seen, record.as_ref(), &overlooked);
-        self.remove_unreadable(&mut trace, &optional, expected);
+        let is_old = |extent: TraceExtent| !self.port.is_within_window(extent.start);
+        let may_expire = state == TraceState::Dropped && extent.is_some_and(is_old);
+        self.remove_unreadable(&mut trace, &optional, expected, may_expire);
         if let Some(before) = before {
             remove_from(&mut trace, before);
         }
@@ -386,18 +388,35 @@ impl Store {
         trace: &mut Located,
         optional: &BTreeSet<Lsn>,
         expected: Option<(Lsn, u32)>,
+        may_expire: bool,
     ) {
         let (key, checked) = (trace.key(), trace.records.len().min(CHECKED_RECORDS));
         let gone = trace.records.extract_if(..checked, |lsn| {
             !matches!(self.visit_record(key, *lsn, &mut |_, _| {}), Ok(true))
         });
-        let lost = gone
+        let last_lost = gone
             .filter(|lsn| !optional.contains(lsn) && !self.is_elsewhere(key.0, *lsn))
-            .count();
+            .max();
         let is_whole = |(last, spans)| self.distinct_spans(key, &trace.records, last) >= spans;
-        if lost > 0 && !expected.is_some_and(is_whole) {
-            self.note_of(Gap::Damaged, trace);
+        if let Some(lost) = last_lost.filter(|_| !expected.is_some_and(is_whole)) {
+            let has_expired = may_expire && self.is_trimmed(key.0, lost);
+            self.note_of(
+                if has_expired {
+                    Gap::Expired
+                } else {
+                    Gap::Damaged
+                },
+                trace,
+            );
         }
+    }
+
+    /// Whether the journal has been trimmed, and now begins after a record.
+    fn is_trimmed(&self, shard: ShardId, lsn: Lsn) -> bool {
+        let journal = &self.shared.storage.journal;
+        let first = journal.locate_from(shard, Lsn(0));
+        journal.trimmed_before() > UnixNanos(0)
+            && first.is_ok_and(|first| first.is_none_or(|(first, _)| first > lsn))
     }
 }
 
