@@ -142,7 +142,8 @@ async fn check_size_with(numbers: [u8; 3]) {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     settle(&nodes[0], numbers[0].into()).await;
     for hour in 0..3 {
-        cluster.clock.jump(HOUR);
+        // The first hour is the one in which the nodes have joined.
+        cluster.clock.jump(u64::from(hour.min(1)) * HOUR);
         pass(15).await;
         for trace in hour * 40..(hour + 1) * 40 {
             let note = noise(trace.into());

@@ -16,19 +16,38 @@ pub fn copies(state: &ClusterState) -> u64 {
     u64::from(state.replication).clamp(1, nodes.max(1))
 }
 
-/// The members that hold each shard of a bucket. A holder of any term counts for its whole shard: in doubt, a tenant seems
-/// smaller and keeps more.
-fn holders(state: &ClusterState, bucket: Bucket) -> BTreeMap<ShardId, BTreeSet<NodeId>> {
-    let mut holders: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (key, nodes) in state
-        .holders
-        .get(&bucket)
-        .into_iter()
-        .flat_map(|records| records.iter())
-    {
-        for node in nodes.iter().filter(|node| state.nodes.contains_key(node)) {
-            holders.entry(key.shard).or_default().insert(*node);
+/// The members that hold a shard of a bucket.
+struct Holders {
+    of_any_term: BTreeSet<NodeId>,
+    of_all_terms: BTreeSet<NodeId>,
+}
+
+impl Holders {
+    /// Those that have all of the shard. Until there is one, a holder of any term counts as if it had: in doubt, a tenant
+    /// seems smaller and keeps more.
+    fn counted(&self) -> &BTreeSet<NodeId> {
+        if self.of_all_terms.is_empty() {
+            &self.of_any_term
+        } else {
+            &self.of_all_terms
         }
+    }
+}
+
+fn holders(state: &ClusterState, bucket: Bucket) -> BTreeMap<ShardId, Holders> {
+    let (mut holders, records) = (BTreeMap::new(), state.holders.get(&bucket));
+    for (key, nodes) in records.into_iter().flat_map(|records| records.iter()) {
+        let members = nodes.iter().filter(|node| state.nodes.contains_key(node));
+        let members = BTreeSet::from_iter(members.copied());
+        if members.is_empty() {
+            continue;
+        }
+        let known = holders.entry(key.shard).or_insert_with(|| Holders {
+            of_any_term: BTreeSet::new(),
+            of_all_terms: members.clone(),
+        });
+        known.of_all_terms.retain(|node| members.contains(node));
+        known.of_any_term.extend(members);
     }
     holders
 }
@@ -48,18 +67,23 @@ impl OwnPart {
         shards: &ShardSet,
     ) -> Self {
         let holders = holders(state, bucket);
-        let parts = shards.iter().map(|shard| match holders.get(&shard) {
-            Some(nodes) if nodes.contains(&node) => 1.0 / nodes.len() as f64,
-            Some(_) => 0.0,
-            None => 1.0 / copies(state) as f64,
-        });
+        let parts = shards
+            .iter()
+            .map(|shard| match holders.get(&shard).map(Holders::counted) {
+                Some(nodes) if nodes.contains(&node) => 1.0 / nodes.len() as f64,
+                Some(_) => 0.0,
+                None => 1.0 / copies(state) as f64,
+            });
         Self(parts.sum::<f64>() / shards.len().max(1) as f64)
     }
 
     /// For a node of 0.2, which does not tell its part: one of the mean number of copies, or of the wanted ones.
     #[must_use]
     pub fn assumed(state: &ClusterState, bucket: Bucket) -> Self {
-        let held: usize = holders(state, bucket).values().map(BTreeSet::len).sum();
+        let held: usize = holders(state, bucket)
+            .values()
+            .map(|it| it.of_any_term.len())
+            .sum();
         let mean = held as f64 / f64::from(state.shards.max(1));
         Self(1.0 / mean.max(copies(state) as f64))
     }
@@ -112,6 +136,31 @@ mod tests {
         for shards_of_third in [1, 2] {
             assert_eq!(part(1, 2) + part(2, 2) + part(3, shards_of_third), 1_200);
         }
+    }
+
+    #[test]
+    fn a_node_that_holds_only_some_terms_has_no_part_once_another_holds_all() {
+        let parts = |later: &[u64]| {
+            let mut state = state();
+            let (shard, term) = (ShardId(0), Term(2));
+            let records = Arc::make_mut(state.holders.get_mut(&Bucket(5)).unwrap());
+            records.insert(
+                HolderKey {
+                    shard,
+                    term: Term(1),
+                },
+                vec![NodeId(1), NodeId(2)],
+            );
+            records.insert(
+                HolderKey { shard, term },
+                Vec::from_iter(later.iter().copied().map(NodeId)),
+            );
+            [1, 2, 3].map(|node| {
+                OwnPart::new(&state, NodeId(node), Bucket(5), &ShardSet::all(1)).of(600)
+            })
+        };
+        assert_eq!(parts(&[2, 3]), [0, 600, 0]);
+        assert_eq!(parts(&[3]), [200; 3]);
     }
 
     #[test]
