@@ -156,8 +156,13 @@ fn a_resource_that_traces_share_is_charged_once() {
         }
         kept
     };
-    // Each trace has 31 s of earnings, 360 bytes, and two spans of about 60. All earnings pay for 32 with a resource of their own.
-    let (shared, own) = (kept(&|_| large(0)), kept(&large));
-    assert!(shared > 180, "{shared}");
-    assert!((25..=40).contains(&own), "{own}");
+    // Each trace has 31 s of earnings, 360 bytes, and two spans of about 60. With a resource of their own, all earnings pay for 32,
+    // and the first savings for 10.
+    let (shared, few, own) = (
+        kept(&|_| large(0)),
+        kept(&|trace| large(trace % 8)),
+        kept(&large),
+    );
+    assert_eq!((shared, few), (200, 200));
+    assert!((35..=50).contains(&own), "{own}");
 }

@@ -19,6 +19,9 @@ use crate::verdict::CERTAIN;
 const DAY_SECONDS: f64 = 86_400.0;
 /// An account begins with the earnings of this many seconds, and thins no trace while it has more.
 const FIRST_SAVINGS_SECONDS: f64 = 60.0;
+/// It also begins with the earnings of this many seconds for resources and scopes alone, because those of all running
+/// processes are due at once.
+const FIRST_CONTEXT_SECONDS: f64 = 1_800.0;
 /// It saves the earnings of at most this many seconds, so a day exceeds its budget by at most a 24th for them.
 const MOST_SAVINGS_SECONDS: f64 = 3_600.0;
 /// Savings are spent, and debts repaid, at the rate that would take this many seconds.
@@ -47,6 +50,8 @@ struct Account {
     earned: f64,
     /// Bytes; negative for a debt.
     savings: f64,
+    /// Bytes that are left of [`FIRST_CONTEXT_SECONDS`]. They give way to savings, and count to their limit.
+    context_savings: f64,
     /// Bytes of their share that traces with errors have not used lately. While some are left, these traces are not
     /// thinned: a few of them in the same second would look like an outage to the rates.
     error_allowance: f64,
@@ -82,6 +87,8 @@ impl Account {
         self.earned = earned;
         self.savings = (self.savings + earned * elapsed)
             .clamp(-earned * DAY_SECONDS, earned * MOST_SAVINGS_SECONDS);
+        let room = earned * MOST_SAVINGS_SECONDS - self.savings.max(0.0);
+        self.context_savings = self.context_savings.min(room);
         let for_errors = earned * ERROR_SHARE;
         let most = for_errors * SPENDING_SECONDS;
         self.error_allowance = (self.error_allowance + for_errors * elapsed).clamp(-most, most);
@@ -114,14 +121,17 @@ impl Account {
         }
     }
 
-    /// The bytes that keeping a trace would add.
+    /// The bytes that keeping a trace would take from the savings.
     fn price(&self, facts: &TraceFacts<'_>) -> u64 {
         let spans = facts.bytes.saturating_sub(facts.context_bytes);
         spans.saturating_add(self.due_for_contexts(facts))
     }
 
+    /// The bytes of its new resources and scopes, as far as the savings for them fall short.
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // these savings are never negative
     fn due_for_contexts(&self, facts: &TraceFacts<'_>) -> u64 {
-        facts.contexts.map_or(0, |contexts| self.paid.due(contexts))
+        let due = facts.contexts.map_or(0, |contexts| self.paid.due(contexts));
+        due.saturating_sub(self.context_savings as u64)
     }
 
     fn pay(&mut self, bytes: u64, facts: &TraceFacts<'_>) {
@@ -130,6 +140,8 @@ impl Account {
             self.error_allowance -= bytes as f64;
         }
         if let Some(contexts) = facts.contexts {
+            let due = self.paid.due(contexts) as f64;
+            self.context_savings = (self.context_savings - due).max(0.0);
             self.paid.add(contexts);
         }
     }
@@ -167,6 +179,7 @@ impl Budgets {
         let account = super::entry_of(&mut self.accounts, facts.tenant, || Account {
             earned,
             savings: earned * FIRST_SAVINGS_SECONDS,
+            context_savings: earned * FIRST_CONTEXT_SECONDS,
             error_allowance: 0.0,
             advanced_to: self.now,
             seconds: Seconds::default(),

@@ -205,7 +205,7 @@ fn spans_and_each_resource_once_an_hour_add_up_to_the_budget() {
         let (set, budget) = (set(ALL), DAY * 2 * 1_000 / 5);
         let mut limiters = Limiters::new(&set);
         let (mut span_bytes, mut resources) = (0, BTreeSet::new());
-        for number in 0..6 * HOUR * 2 {
+        for number in 0..DAY * 2 {
             let process = number / traces_of_process;
             let (resource, mut contexts) = (process.to_le_bytes().repeat(375), Contexts::default());
             contexts.insert(&RawContext {
@@ -229,7 +229,7 @@ fn spans_and_each_resource_once_an_hour_add_up_to_the_budget() {
                 resources.insert((number / 2 / HOUR, process));
             }
         }
-        let share = (span_bytes + 3_000 * resources.len()) as f64 * 4.0 / budget as f64;
+        let share = (span_bytes + 3_000 * resources.len()) as f64 / budget as f64;
         assert!(
             (share - 1.0).abs() < 0.03,
             "{share} with {traces_of_process}"
