@@ -49,7 +49,7 @@ pub(crate) enum Gap {
              those from before are left out until the recovery window has passed"
     )]
     EarlierDrops,
-    /// The first spans of a dropped trace have left the journal, and later ones have not.
+    /// The first spans of a trace were dropped and have left the journal, and later ones have not.
     #[error("{}", DROPS_HAVE_EXPIRED)]
     Expired,
     #[error("{}", SPANS_ARE_UNCONFIRMED)]

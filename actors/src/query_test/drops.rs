@@ -248,3 +248,28 @@ async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left()
     assert_eq!(spans_left, [30, 45, 30, 15, 0]);
     stop_all(nodes.map(|one| one.node)).await;
 }
+
+/// Until it had its page, a fetch advised a repair.
+#[tokio::test(start_paused = true)]
+async fn a_trace_that_is_kept_after_its_first_span_has_expired_is_not_damaged() {
+    let cluster = Cluster::new();
+    let node = cluster.test_node(cluster.found().await);
+    keep_only_errors(&node).await;
+    for (step, sent) in [span(1, 1, 0), span(2, 1, 0), span(1, 2, 1), span(3, 1, 0)]
+        .into_iter()
+        .enumerate()
+    {
+        cluster.clock.jump(u64::from(step > 0) * HOUR * 5 / 12);
+        pass(15).await;
+        node.send(&tenant(), &[sent]).await;
+        pass(30).await;
+    }
+    let port = node.node.query();
+    port.promote(&tenant(), id(1)).await.unwrap();
+
+    let answer = node.find(&tenant(), 1).await.unwrap();
+    let reasons = Vec::from_iter(answer.missing.iter().map(|part| &part.reason));
+    assert_eq!(reasons, [DROPS_HAVE_EXPIRED]);
+    assert_eq!(read(answer).await.0.len(), 1);
+    node.node.stop().await;
+}

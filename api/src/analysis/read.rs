@@ -7,6 +7,7 @@ use futures_util::stream::{self, StreamExt};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{Query, TraceAbsence, TraceAnswer, TraceLookup, TraceReader};
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart};
 
 use super::budget::{Budget, in_time};
 use super::distinct::DistinctReader;
@@ -49,14 +50,23 @@ pub(crate) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
     }
 }
 
+/// Why a fetch lacks spans that the cluster has accepted; `None` if it has all.
+pub(crate) fn why_unread(missing: &[MissingPart]) -> Option<&'static str> {
+    match missing {
+        [] => None,
+        _ if missing.iter().all(|part| part.reason == DROPS_HAVE_EXPIRED) => Some(
+            "the first spans of this trace were dropped, and are older than the recovery window",
+        ),
+        _ => Some("some nodes that may hold spans of this trace did not answer"),
+    }
+}
+
 /// The message of a partial trace; `None` for a whole one.
-pub(crate) fn what_lacks(complete: bool, cut_by: &[String]) -> Option<String> {
-    let unanswered = "some nodes that may hold spans of this trace did not answer";
+pub(crate) fn what_lacks(unread: Option<&str>, cut_by: &[String]) -> Option<String> {
     let cuts = cut_by
         .iter()
         .map(|limit| format!("spans were rejected because the trace reached the limit {limit}"));
-    let unanswered = (!complete).then(|| unanswered.to_owned());
-    let reasons: Vec<String> = unanswered.into_iter().chain(cuts).collect();
+    let reasons: Vec<String> = unread.map(str::to_owned).into_iter().chain(cuts).collect();
     (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
@@ -119,4 +129,28 @@ async fn pieces_of(
         pieces.push(piece);
     }
     Ok(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::ids::{NodeId, UnixNanos};
+
+    use super::*;
+
+    #[test]
+    fn expired_spans_are_not_blamed_on_nodes() {
+        let blames_nodes = |reasons: &[&str]| {
+            let parts = reasons.iter().map(|reason| MissingPart {
+                node: NodeId(1),
+                shards: Default::default(),
+                from: UnixNanos(0),
+                to: UnixNanos(1),
+                reason: (*reason).to_owned(),
+            });
+            why_unread(&Vec::from_iter(parts)).map(|why| why.contains("nodes"))
+        };
+        assert_eq!(blames_nodes(&[]), None);
+        assert_eq!(blames_nodes(&[DROPS_HAVE_EXPIRED]), Some(false));
+        assert_eq!(blames_nodes(&[DROPS_HAVE_EXPIRED, "down"]), Some(true));
+    }
 }

@@ -21,7 +21,7 @@ use super::trace_json::TraceJson;
 use crate::analysis::budget::Budget;
 use crate::analysis::cuts::Cuts;
 use crate::analysis::distinct::DistinctReader;
-use crate::analysis::read::{LookupError, lookup, what_lacks};
+use crate::analysis::read::{LookupError, lookup, what_lacks, why_unread};
 use crate::analysis::slots::offloaded;
 use crate::limits::MAX_OUTLINE_SPANS;
 use crate::server::error::ApiError;
@@ -52,7 +52,7 @@ pub(super) struct TraceStream {
 
 struct OpenTrace {
     id: TraceId,
-    is_complete: bool,
+    unread: Option<&'static str>,
     cuts: Cuts,
     /// The pieces that are in memory. The reader has the others.
     held: VecDeque<Bytes>,
@@ -126,7 +126,7 @@ impl TraceStream {
             (held, _) => held,
         };
         let Some(piece) = piece else {
-            if let Some(lack) = what_lacks(trace.is_complete, &trace.cuts.names()) {
+            if let Some(lack) = what_lacks(trace.unread, &trace.cuts.names()) {
                 self.lacks.add(Some(trace.id), lack);
             }
             return Ok(Some(
@@ -198,7 +198,7 @@ async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, Loo
     } = fetch().await?;
     let mut trace = OpenTrace {
         id,
-        is_complete: missing.is_empty(),
+        unread: why_unread(&missing),
         cuts: Cuts::default(),
         held: VecDeque::new(),
         reader: None,
@@ -226,11 +226,11 @@ async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, Loo
         Some(pieces) => trace.held = pieces.into(),
         None => {
             let again = fetch().await?;
-            trace.is_complete = again.is_complete();
+            trace.unread = why_unread(&again.missing);
             trace.reader = Some(Box::new(DistinctReader::new(again.reader)));
         }
     }
-    let mut warnings = Vec::from_iter(what_lacks(trace.is_complete, &cuts.names()));
+    let mut warnings = Vec::from_iter(what_lacks(trace.unread, &cuts.names()));
     trace.cuts = cuts;
     if is_too_large && !is_raw {
         warnings.push(format!(

@@ -9,7 +9,7 @@ use super::answer::{V3Error, listed};
 use super::question::{Question, Source};
 use super::skeleton::Skeleton;
 use crate::analysis::budget::Budget;
-use crate::analysis::read::{LookupError, lookup, what_lacks};
+use crate::analysis::read::{LookupError, lookup, what_lacks, why_unread};
 use crate::input::jaeger::{JaegerSearch, V3};
 use crate::input::time::now;
 use crate::limits::{JAEGER_SUMMARIES_TIMEOUT_MS, MAX_ANALYSES};
@@ -70,9 +70,9 @@ async fn summary(
     found: FoundTrace,
 ) -> Result<(Summary, Vec<String>), LookupError> {
     let trace = lookup(source.query.as_ref(), &source.tenant, found.trace_id).await?;
-    let is_complete = trace.is_complete();
+    let unread = why_unread(&trace.missing);
     let summarise = move |skeleton: Skeleton| {
-        let mut lacks = Vec::from_iter(what_lacks(is_complete, &skeleton.cuts.names()));
+        let mut lacks = Vec::from_iter(what_lacks(unread, &skeleton.cuts.names()));
         let orphan_span_count = if skeleton.is_too_large() {
             lacks.push("it has too many spans to count those without a parent".to_owned());
             0

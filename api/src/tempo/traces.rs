@@ -12,7 +12,7 @@ use serde_json::json;
 use spandrel_model::ports::TraceAnswer;
 
 use super::PlainError;
-use crate::analysis::read::{lookup, what_lacks};
+use crate::analysis::read::{lookup, what_lacks, why_unread};
 use crate::input::trace_id::parse_id;
 use crate::server::error::ApiError;
 use crate::server::pieces::{Pieces, Rendering, wants_protobuf};
@@ -36,10 +36,10 @@ pub(super) async fn trace_v2(
     headers: HeaderMap,
 ) -> Result<Response, PlainError> {
     let answer = find(&ports, &trace_id, &headers).await?;
-    let complete = answer.is_complete();
+    let unread = why_unread(&answer.missing);
     if wants_protobuf(&headers) {
         let end = move |cut_by: &[String]| {
-            let lacks = what_lacks(complete, cut_by);
+            let lacks = what_lacks(unread, cut_by);
             let end = TraceByIdEnd {
                 status: i32::from(lacks.is_some()),
                 message: lacks.unwrap_or_default(),
@@ -49,7 +49,7 @@ pub(super) async fn trace_v2(
         return send(answer, Rendering::field(end), "application/protobuf").await;
     }
     let end = move |cut_by: &[String]| {
-        let (status, message) = match what_lacks(complete, cut_by) {
+        let (status, message) = match what_lacks(unread, cut_by) {
             Some(lacks) => ("PARTIAL", json!(lacks)),
             None => ("COMPLETE", json!("")),
         };

@@ -215,7 +215,8 @@ impl Store {
         }
         let expected = expected_spans(seen, record.as_ref(), &overlooked);
         let is_old = |extent: TraceExtent| !self.port.is_within_window(extent.start);
-        let may_expire = state == TraceState::Dropped && extent.is_some_and(is_old);
+        let was_dropped = record.as_ref().is_some_and(VerdictRecord::follows_drop);
+        let may_expire = was_dropped && extent.is_some_and(is_old);
         self.remove_unreadable(&mut trace, &optional, expected, may_expire);
         if let Some(before) = before {
             remove_from(&mut trace, before);

@@ -10,6 +10,7 @@ use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::search::DROPS_HAVE_EXPIRED;
 
 use super::{ExportArgs, Output};
 use crate::commands::transfer::limits::{FETCHES_AT_ONCE, FIRST_PAUSE, LEAST_TRIES};
@@ -86,7 +87,9 @@ impl Search<'_> {
                 .await;
             let reply = reply.map_err(|error| anyhow!(escape(&error.to_string())));
             let reply = reply.with_context(|| format!("the trace {id} cannot be fetched"))?;
-            if reply.head.complete {
+            // Spans that had expired when the trace was kept are no part of it.
+            let mut parts = reply.head.missing.iter();
+            if parts.all(|part| part.reason == DROPS_HAVE_EXPIRED) {
                 return Ok((found.start_time.0, reply));
             }
             missing = reply.head.missing;
