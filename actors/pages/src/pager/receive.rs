@@ -3,7 +3,7 @@
 //! A page is accepted if this node has each of its traces as kept, with spans from the same records, with as many
 //! spans, and with the same sum of their hashes. So a primary that lost a frame does not spread the loss. The sum
 //! covers the spans that the primary read; the columns of the page are not read again. This node always uses its own
-//! summaries and index.
+//! summaries and index. It refuses a page with a trace that a copy has brought already.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
