@@ -112,11 +112,17 @@ async fn a_small_or_unknown_share_gets_no_rule() {
     }
 }
 
+async fn keeping_173_mb_a_day() -> Node {
+    let fake = Fake {
+        kept_bytes_per_second: Some(2_000.0),
+        ..Fake::default()
+    };
+    Node::start(fake).await
+}
+
 #[tokio::test]
 async fn a_budget_far_below_the_kept_bytes_gets_a_warning() {
-    let node = Node::start(Fake::default()).await;
-    // A day has 144 times ten minutes.
-    node.fake.cost.lock().1.costs.total.bytes = 1e6;
+    let node = keeping_173_mb_a_day().await;
     let options = ClientOptions {
         addr: node.http.to_string(),
         ..ClientOptions::default()
@@ -134,7 +140,7 @@ async fn a_budget_far_below_the_kept_bytes_gets_a_warning() {
         let applied = client.apply_limits_with(&request, false).await.unwrap();
         let told = applied.warnings.concat();
         assert_eq!(
-            told.contains("`default` keeps about 144MB a day"),
+            told.contains("`default` keeps about 173MB a day"),
             warns,
             "{told}"
         );
@@ -143,9 +149,7 @@ async fn a_budget_far_below_the_kept_bytes_gets_a_warning() {
 
 #[tokio::test]
 async fn a_budget_shows_its_use() {
-    let node = Node::start(Fake::default()).await;
-    node.fake.cost.lock().1.costs.total.bytes = 1e6;
+    let node = keeping_173_mb_a_day().await;
     let answer = node.get("/v1/tenant?tenant=budgeted").await.json();
-    // A day has 144 times ten minutes.
-    assert_eq!(answer["limits"][0]["now"], 144e6, "{answer}");
+    assert_eq!(answer["limits"][0]["now"], 172.8e6, "{answer}");
 }

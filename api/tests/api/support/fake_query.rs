@@ -121,8 +121,12 @@ impl Query for Fake {
 
     async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
         let (asked, answer) = &mut *self.cost.lock();
+        let mut answer = answer.clone();
+        if let Some(rate) = self.kept_bytes_per_second {
+            answer.costs.total.bytes = rate * (request.to.since(request.from) as f64 / 1e9);
+        }
         *asked = Some(request);
-        Ok(answer.clone())
+        Ok(answer)
     }
 
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {

@@ -95,6 +95,8 @@ pub struct Fake {
     pub web: Option<web::Web>,
     pub names_fail: bool,
     pub cost: Mutex<(Option<CostRequest>, CostAnswer)>,
+    /// If set, the total of a cost follows its range.
+    pub kept_bytes_per_second: Option<f64>,
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
@@ -131,6 +133,7 @@ impl Default for Fake {
             shop: None,
             web: None,
             names_fail: false,
+            kept_bytes_per_second: None,
             cost: Mutex::default(),
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
