@@ -289,14 +289,20 @@ fn remove_stored_spans(
     });
     let (owners, fragments) = located(&late);
     let mut hashes: Vec<HashSet<u64, FixedState>> = vec![HashSet::default(); late.len()];
+    let mut unread = Vec::from_iter(fragments.iter().map(|one| one.rows));
     shared
         .storage
         .blocks
         .visit_all(&fragments, &mut |number, _, _, span| {
             if let Some(&at) = owners.get(number) {
+                unread[number] = unread[number].saturating_sub(1);
                 hashes[at].insert(xxh3_64(span));
             }
         })?;
+    // A damaged fragment may have the same spans, so the commit must not add up the summaries.
+    for (&at, _) in owners.iter().zip(unread).filter(|(_, rows)| *rows > 0) {
+        late[at].0.compared = None;
+    }
     for ((one, _), hashes) in late.into_iter().zip(hashes) {
         let TraceWithSpans {
             spans,
