@@ -232,6 +232,14 @@ impl Lsn {
         (count >> Self::COPYABLE_BITS == 0).then_some(Self(self.0 | Self::COPIED | source))
     }
 
+    /// The id of this copied fragment once a node has left spans out of it. A node of 0.2 skips the ids that it has, so with
+    /// the same id the rest would hide the whole from it. Node ids count from 1, so this takes the other half of their values.
+    #[must_use]
+    pub fn shortened_by(self, node: NodeId) -> Self {
+        let source = NodeId(node.0 ^ Self::SOURCES.div_ceil(2));
+        self.original().copied_from(source).unwrap_or(self)
+    }
+
     /// All ids that copies of this copied fragment can have, beginning with its own.
     pub fn ids_of_copies(self) -> impl Iterator<Item = Self> {
         let own = self.0 >> Self::COPYABLE_BITS;
@@ -306,6 +314,8 @@ impl UnixNanos {
     pub const PER_MILLI: u64 = 1_000_000;
     /// Nanoseconds in a second.
     pub const PER_SECOND: u64 = 1_000_000_000;
+    /// Nanoseconds in an hour.
+    pub const PER_HOUR: u64 = 3_600 * Self::PER_SECOND;
 
     /// Nanoseconds from `earlier` to `self`, 0 when `earlier` is later.
     #[must_use]
@@ -404,6 +414,10 @@ mod tests {
         let sources = (2..64).chain(0..2).map(NodeId);
         let of_all_nodes = sources.map(|from| early.copied_from(from).unwrap());
         assert!(copy.ids_of_copies().eq(of_all_nodes));
+        assert_eq!(
+            Some(copy.shortened_by(NodeId(3))),
+            early.copied_from(NodeId(35))
+        );
         assert_eq!(Lsn(term.0 + (1 << 37)).copied_from(NodeId(2)), None);
     }
 

@@ -68,7 +68,7 @@ pub fn commit_pages(
         return Ok(());
     }
     if let SpansFrom::Node { unreadable } = from {
-        blocks.resolve_ids(&mut write, unreadable)?;
+        blocks.resolve_ids(&mut write, shared.node, unreadable)?;
     }
     let split = split_traces(shared, &write, from)?;
     let merged = merge_summaries(shared, &mut write, split)?;

@@ -32,6 +32,10 @@ fn copy(from: &BlockStore, to: &BlockStore) -> usize {
 }
 
 fn copy_from(node: NodeId, from: &BlockStore, to: &BlockStore) -> usize {
+    copy_between((node, from), (NodeId(1), to))
+}
+
+fn copy_between((node, from): (NodeId, &BlockStore), (me, to): (NodeId, &BlockStore)) -> usize {
     let wanted = |head: &FragmentHead| [ShardId(1), ShardId(3)].contains(&head.shard);
     let (mut after, mut parts) = (PagePlace::default(), 0);
     loop {
@@ -40,7 +44,7 @@ fn copy_from(node: NodeId, from: &BlockStore, to: &BlockStore) -> usize {
             let packed = write.pack().unwrap();
             let mut write = BlockWrite::unpack(&packed).unwrap();
             write.prepare().unwrap();
-            to.resolve_ids(&mut write, &BTreeSet::new()).unwrap();
+            to.resolve_ids(&mut write, me, &BTreeSet::new()).unwrap();
             to.commit(&write).unwrap();
             parts += 1;
         }
@@ -165,6 +169,29 @@ fn a_copy_stores_only_the_spans_that_the_fragments_of_its_trace_lack() {
         assert_eq!([1, 3].map(|it| rows_of(target, it)), [&[1, 2][..], &[3]]);
         assert_eq!(span_ids(target, "a", 1), span_ids(&whole, "a", 1));
     }
+}
+
+/// A node of 0.2 skips the ids that it has, and compares no spans.
+#[test]
+fn the_rest_of_a_copy_does_not_hide_the_whole_from_a_node_of_0_2() {
+    let disks = [1, 2, 3, 4].map(SimulatedDisk::new);
+    let whole = with_spans(&disks[0], 0..3);
+    let (first, second) = (with_spans(&disks[1], 0..2), with_spans(&disks[2], 0..1));
+    let released = open(&disks[3], 1);
+    let take = |node, holder: &BlockStore, wanted: Wanted<'_>| {
+        let part = holder.export(BUCKET, wanted, node, PagePlace::default());
+        released.commit(&part.unwrap().write.unwrap()).unwrap();
+        span_ids(&released, "a", 1).len()
+    };
+    for (node, holder, spans) in [(NodeId(2), first, 1), (NodeId(3), second, 2)] {
+        copy_between((NodeId(5), &whole), (node, &holder));
+        // The holder fails before it has sent its own fragment.
+        assert_eq!(
+            take(node, &holder, &|head| head.fragment.is_copied()),
+            spans
+        );
+    }
+    assert_eq!(take(NodeId(5), &whole, &|_| true), 3);
 }
 
 #[test]

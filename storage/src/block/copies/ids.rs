@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, TraceId};
 use spandrel_model::summary::TraceSummary;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -41,6 +41,7 @@ impl BlockStore {
     pub fn resolve_ids(
         &self,
         write: &mut BlockWrite,
+        me: NodeId,
         unreadable: &BTreeSet<u64>,
     ) -> Result<(), BlockError> {
         let fragments = write.pages.iter().flat_map(|page| &page.fragments);
@@ -52,6 +53,7 @@ impl BlockStore {
         }
         stored.retain(|of_trace| !of_trace.is_empty());
         let mut ids = Ids {
+            me,
             with_newer_summary: self.with_newer_summary(write, &stored)?,
             ..Ids::default()
         };
@@ -63,16 +65,10 @@ impl BlockStore {
         }
         let stored = stored.concat();
         // The spans of a damaged fragment stay unknown, so they are stored again.
-        let mut spans = vec![Spans::new(); stored.len()];
-        self.visit_all(&stored, &mut |at, _, _, span| {
-            if let Some(spans) = spans.get_mut(at) {
-                spans.insert(xxh3_64(span));
-            }
-        })?;
-        for (key, spans) in stored.iter().map(key_of).zip(spans) {
+        for (key, spans) in stored.iter().map(key_of).zip(self.span_hashes(&stored)?) {
             let of_trace = ids.compared.entry(trace_of(key)).or_default();
             of_trace.extend(&spans);
-            ids.taken.insert(key, spans);
+            ids.taken.insert(key, Spans::from_iter(spans));
         }
         for page in std::mem::take(&mut write.pages) {
             write.pages.extend(ids.resolve(page)?);
@@ -139,6 +135,8 @@ fn adds_to(copied: &TraceSummary, stored: &TraceSummary) -> bool {
 
 #[derive(Default)]
 struct Ids {
+    /// The node of the block.
+    me: NodeId,
     /// The traces that the block has, or of whose fragments the write has several copies, with their spans in the block.
     compared: BTreeMap<Trace, Spans>,
     /// Their fragments in the block, and in the pages so far.
@@ -177,7 +175,12 @@ impl Ids {
                 self.chosen.insert(key, None);
                 continue;
             }
-            fragment.head.fragment = self.choose(key, spans)?;
+            let wanted = if rows.len() < hashes.len() {
+                key.2.shortened_by(self.me)
+            } else {
+                key.2
+            };
+            fragment.head.fragment = self.choose(key, wanted, spans)?;
             if self.written.insert(fragment.head.key()) {
                 let runs = rows.chunk_by(|row, next| row + 1 == *next);
                 kept.extend(runs.map(|run| PlacedFragment {
@@ -208,15 +211,16 @@ impl Ids {
         rows().filter(is_new).unzip()
     }
 
-    /// The id of a copy that has all these spans, or else a free one.
-    fn choose(&mut self, (shard, trace, given): Key, spans: Spans) -> Result<Lsn, BlockError> {
+    /// The id of a copy that has all these spans, or else the first free one from `wanted` on.
+    fn choose(&mut self, key: Key, wanted: Lsn, spans: Spans) -> Result<Lsn, BlockError> {
+        let (shard, trace, _) = key;
         let spans_of = |id: &Lsn| self.taken.get(&(shard, trace, *id));
         let has_all = |id: &Lsn| spans_of(id).is_some_and(|has| spans.is_subset(has));
-        let id = given.ids_of_copies().find(has_all);
-        let id = id.or_else(|| given.ids_of_copies().find(|id| spans_of(id).is_none()));
+        let id = wanted.ids_of_copies().find(has_all);
+        let id = id.or_else(|| wanted.ids_of_copies().find(|id| spans_of(id).is_none()));
         let id = id.ok_or_else(|| corrupt("number of the copies of a fragment"))?;
         self.taken.entry((shard, trace, id)).or_insert(spans);
-        self.chosen.insert((shard, trace, given), Some(id));
+        self.chosen.insert(key, Some(id));
         Ok(id)
     }
 }

@@ -8,6 +8,7 @@ use redb::ReadOnlyTable;
 use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{Bucket, SpanId};
 use spandrel_model::otlp::RawContext;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::stored_page::{PageCache, page_error, read_resource};
 use super::{FragmentLocation, current_location, stored_page, tenant_of};
@@ -96,6 +97,28 @@ impl BlockStore {
                 }
             }
             Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// The hashes of the spans of each fragment. Damage leaves some or all of them out.
+    ///
+    /// # Errors
+    /// When a block cannot be read.
+    pub fn span_hashes(&self, locations: &[FragmentLocation]) -> Result<Vec<Vec<u64>>, BlockError> {
+        let mut found = vec![Vec::new(); locations.len()];
+        self.read_pages(locations, None, &mut |page, fragments| {
+            // A damaged page is read again, fragment by fragment.
+            for (at, _) in fragments {
+                if let Some(hashes) = found.get_mut(*at) {
+                    hashes.clear();
+                }
+            }
+            page.visit(fragments, &mut |at, _, _, span| {
+                if let Some(hashes) = found.get_mut(at) {
+                    hashes.push(xxh3_64(span));
+                }
+            })
         })?;
         Ok(found)
     }
