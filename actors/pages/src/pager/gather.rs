@@ -1,5 +1,4 @@
-//! Reads the spans of the traces in a paging job from the journal. Blocks must not store a span twice, so spans of late
-//! fragments, and of traces that a copy has brought, are compared with the stored ones.
+//! Reads the spans of the traces in a paging job from the journal.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +8,13 @@ use smallvec::SmallVec;
 use spandrel_assembler::{CompiledSettings, KeptTrace, ShippedTrace};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::error::ErrorClass;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
-use spandrel_model::otlp::RawSpan;
-use spandrel_runtime::{Shared, SpanArena, SpanList, TraceSpans, ignore_damage};
-use spandrel_storage::block::{BlockError, FragmentLocation};
+use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_runtime::{Shared, SpanArena, SpanList, TraceSpans};
 use spandrel_storage::journal::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::commit::Compared;
+use super::stored_spans::remove_stored_spans;
 use crate::error::WriteError;
 
 /// Approximate size of the contexts of a job in bytes.
@@ -200,124 +198,4 @@ pub(super) fn scan(
     spans.for_each(|(context, span)| copy.push(&context, span));
     let (tenant, at) = (&one.kept.tenant, one.kept.record.decided_at);
     copy.scan(tenant, at, settings)
-}
-
-/// Whether a copy from another node has brought spans of a trace while it waited for its page here.
-pub(super) fn has_copy(
-    shared: &Shared,
-    tenant: &TenantId,
-    bucket: Bucket,
-    (shard, trace): (ShardId, TraceId),
-) -> Result<bool, BlockError> {
-    let stored = shared
-        .storage
-        .blocks
-        .fragments_since(bucket, tenant, shard, trace);
-    let stored = ignore_damage(trace, stored)?;
-    Ok(stored.iter().any(|one| one.fragment.is_copied()))
-}
-
-/// Removes spans that blocks have already. Compares the span ids first, and reads the stored spans
-/// only if an id matches: most late spans are new.
-fn remove_stored_spans(
-    shared: &Shared,
-    arena: &SpanArena,
-    gathered: &mut [TraceWithSpans],
-) -> Result<(), WriteError> {
-    let (mut late, known) = (Vec::new(), shared.storage.known_verdicts());
-    for one in gathered.iter_mut() {
-        let kept = &one.kept;
-        let is_compared = kept.has_earlier
-            || kept
-                .summary
-                .as_ref()
-                .is_none_or(|summary| known.may_continue(summary))
-            || has_copy(
-                shared,
-                &kept.tenant,
-                kept.bucket,
-                (one.shard, kept.trace_id),
-            )?;
-        // Equal spans start at the same time. So a long trace is compared only with its latest hours.
-        let starts = arena
-            .iter(&one.spans)
-            .filter(|_| is_compared)
-            .map(|(_, span)| UnixNanos(RawSpan::read(span).start));
-        let Some((first, last)) = starts
-            .map(|at| (at, at))
-            .reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))
-        else {
-            continue;
-        };
-        let key = [(one.shard, kept.trace_id)];
-        let found =
-            shared
-                .storage
-                .blocks
-                .fragments_of_all(Bucket(0), &kept.tenant, &key, &(first..=last));
-        let fragments = ignore_damage(kept.trace_id, found)?.concat();
-        one.compared = Some(Compared {
-            starts: first..=last,
-            fragments: fragments
-                .iter()
-                .map(|one| (one.bucket, one.fragment))
-                .collect(),
-        });
-        late.extend((!fragments.is_empty()).then_some((one, fragments)));
-    }
-    let located = |late: &[(&mut TraceWithSpans, Vec<FragmentLocation>)]| {
-        let fragments = late.iter().enumerate();
-        let fragments = fragments.flat_map(|(at, (_, fragments))| {
-            let fragments = fragments.iter().cloned();
-            fragments.map(move |fragment| (at, fragment))
-        });
-        fragments.unzip::<usize, FragmentLocation, Vec<_>, Vec<_>>()
-    };
-    let (owners, fragments) = located(&late);
-    let ids = shared.storage.blocks.span_ids(&fragments)?;
-    let mut stored: Vec<HashSet<SpanId, FixedState>> = vec![HashSet::default(); late.len()];
-    for (&at, ids) in owners.iter().zip(ids) {
-        stored[at].extend(ids);
-    }
-    let mut stored = stored.into_iter();
-    late.retain(|(one, _)| {
-        let stored = stored.next().unwrap_or_default();
-        let mut ids = arena
-            .iter(&one.spans)
-            .filter_map(|(_, span)| RawSpan::read(span).span_id.try_into().ok());
-        ids.any(|id| stored.contains(&SpanId(id)))
-    });
-    let (owners, fragments) = located(&late);
-    let mut hashes: Vec<HashSet<u64, FixedState>> = vec![HashSet::default(); late.len()];
-    let mut unread = Vec::from_iter(fragments.iter().map(|one| one.rows));
-    shared
-        .storage
-        .blocks
-        .visit_all(&fragments, &mut |number, _, _, span| {
-            if let Some(&at) = owners.get(number) {
-                unread[number] = unread[number].saturating_sub(1);
-                hashes[at].insert(xxh3_64(span));
-            }
-        })?;
-    // A damaged fragment may have the same spans, so the commit must not add up the summaries.
-    for (&at, _) in owners.iter().zip(unread).filter(|(_, rows)| *rows > 0) {
-        late[at].0.compared = None;
-    }
-    for ((one, _), hashes) in late.into_iter().zip(hashes) {
-        let TraceWithSpans {
-            spans,
-            hash_sum,
-            kept,
-            ..
-        } = one;
-        arena.retain(spans, |span| {
-            let hash = xxh3_64(span);
-            let is_new = !hashes.contains(&hash);
-            if !is_new {
-                (*hash_sum, kept.summary) = (hash_sum.wrapping_sub(hash), None);
-            }
-            is_new
-        });
-    }
-    Ok(())
 }

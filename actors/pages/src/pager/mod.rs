@@ -43,6 +43,7 @@ mod shipment;
 #[cfg(any(test, feature = "testing"))]
 mod shipment_oracle;
 mod shipper;
+mod stored_spans;
 mod value_counts;
 mod write;
 

@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::commit::{SpansFrom, commit_pages};
-use super::gather::has_copy;
 use super::shipment::{ReceivedShipment, unpack};
+use super::stored_spans::has_copy;
 use crate::limits::{
     MAX_SHIPMENT_BYTES, SHIPMENT_APPLY_WAIT_MS, SHIPMENT_CALL_MS, SHIPMENT_RETRY_MS,
 };

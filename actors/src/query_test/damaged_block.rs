@@ -1,0 +1,78 @@
+//! A client repeats spans that a block has, but cannot read.
+
+use std::sync::Arc;
+
+use spandrel_model::ids::{ShardId, TenantId, UnixNanos};
+use spandrel_model::search::SearchFilter;
+use spandrel_runtime::Clock;
+use spandrel_storage::block::{BlockOptions, BlockStore};
+use spandrel_storage::disk::SimulatedDisk;
+
+use super::cluster::support::members::Cluster;
+use super::cluster::support::{Sent, pass, span, trace_id};
+
+/// How many span ids and whole spans of trace 1 can be read; `None` if its fragment or its summary cannot.
+fn readable(blocks: &BlockStore, shard: ShardId) -> Option<(usize, usize)> {
+    let fragments = blocks.fragments(&TenantId::default(), shard, trace_id(1));
+    let (fragments, mut spans) = (fragments.ok()?, 0);
+    blocks.newest_summary(&fragments).ok()??;
+    let ids = blocks.span_ids(&fragments).ok()?.concat();
+    let visited = blocks.visit_all(&fragments, &mut |_, _, _, _| spans += 1);
+    visited.ok().map(|()| (ids.len(), spans))
+}
+
+/// The span count that a search shows after the two spans of a trace came again, when only so many of their ids and none of
+/// their bytes could be read.
+async fn span_count_after_repeat(readable_ids: usize) -> u32 {
+    let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
+    let (disk, sent) = (SimulatedDisk::new(1), [span(1, 1, 0), span(1, 2, 1)]);
+    cluster.replication = 1;
+    cluster.disks.insert(1, disk.clone());
+    let node = cluster.test_node(cluster.found().await);
+    let sent_at = cluster.clock.now();
+    node.send(&tenant, &sent).await;
+    pass(60).await;
+    node.flush().await;
+    let storage = &node.node.shared.storage;
+    let router = storage.router;
+    let shard = router.shard(router.hash(router.tenant_seed(&tenant), trace_id(1)));
+    let bucket = storage.blocks.buckets().unwrap()[0].bucket;
+    node.node.stop().await;
+
+    let (dir, sound) = (cluster.data_dir(1).join("blocks"), disk.image());
+    let path = dir.join(format!("bucket-{}.block", bucket.0));
+    let damages = |at: &u64| {
+        disk.restore(&sound);
+        assert!(disk.flip(&path, *at, 1));
+        let damaged = disk.image();
+        let blocks = BlockStore::open(Arc::new(disk.clone()), &dir, BlockOptions::default());
+        let left = readable(&blocks.unwrap(), shard);
+        disk.restore(&damaged);
+        left == Some((readable_ids, 0))
+    };
+    let mut offsets = (4_096..disk.len_of(&path).unwrap()).step_by(13);
+    assert!(offsets.find(damages).is_some());
+
+    let node = cluster.test_node(cluster.restart(1).await);
+    pass(10).await;
+    let before_ms = cluster.clock.now().since(sent_at) / UnixNanos::PER_MILLI;
+    let again = sent.map(|span| Sent { before_ms, ..span });
+    node.send(&tenant, &again).await;
+    pass(60).await;
+    node.flush().await;
+    let request = node.request(&tenant, SearchFilter::default());
+    let found = node.node.query().search(request).await.unwrap().traces;
+    node.node.stop().await;
+    assert_eq!(found.len(), 1);
+    found[0].span_count
+}
+
+#[tokio::test(start_paused = true)]
+async fn they_count_once_if_their_ids_are_damaged() {
+    assert_eq!(span_count_after_repeat(0).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn they_count_once_if_their_other_bytes_are_damaged() {
+    assert_eq!(span_count_after_repeat(2).await, 2);
+}
