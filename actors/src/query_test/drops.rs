@@ -1,6 +1,6 @@
 //! Dropped traces stay in the journals of their term, and queries find them there or say that they cannot.
 
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, NamesKind, SearchRequest};
 use spandrel_model::settings::{PolicyFile, VERSION_0_2};
@@ -206,6 +206,16 @@ async fn older_nodes_are_passed_over_or_named_where_they_can_be_wrong() {
 /// A fetch called the expired spans damaged. So a search left the trace out, and advised more time.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left() {
+    expire_part_by_part(false).await;
+}
+
+/// A fetch blamed any node that had ever left, with the same effect.
+#[tokio::test(start_paused = true)]
+async fn expired_spans_are_not_blamed_on_a_node_that_has_left() {
+    expire_part_by_part(true).await;
+}
+
+async fn expire_part_by_part(has_lost_a_member: bool) {
     let cluster = Cluster::new();
     let first = found_with_two_replicas(&cluster).await;
     keep_only_errors(&first).await;
@@ -213,6 +223,15 @@ async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left()
     first.send(&tenant(), &part(1)).await;
     pass(20).await;
     let nodes = grow(&cluster, first).await;
+    if has_lost_a_member {
+        let fourth = cluster.join(4).await;
+        fourth.admin().leave_node().await.unwrap();
+        pass(90).await;
+        fourth.stop().await;
+        pass(30).await;
+        let admin = nodes[0].node.admin();
+        admin.remove_node(NodeId(4), false).await.unwrap();
+    }
     let mut spans_left = Vec::new();
     for step in 0..10 {
         cluster.clock.jump(HOUR / 6);
@@ -233,11 +252,15 @@ async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left()
         let mut answer = port.search(search).await.unwrap();
         answer.traces.retain(|it| it.trace_id < id(100));
         let mut missing = answer.receipt.missing;
+        // No node can know which other traces the one that has left had dropped.
+        missing.retain(|part| !(has_lost_a_member && part.reason.contains("are not copied")));
         for found in &answer.traces {
             let Ok(TraceLookup::Found(fetched)) = port.trace(&tenant(), found.trace_id).await
             else {
                 panic!("{found:?}");
             };
+            let is_short = found.span_count < 2 + u32::from(step >= 2);
+            assert_eq!(fetched.missing.len(), usize::from(is_short), "step {step}");
             missing.extend(fetched.missing);
         }
         missing.retain(|part| part.reason != DROPS_HAVE_EXPIRED);
@@ -267,9 +290,12 @@ async fn a_trace_that_is_kept_after_its_first_span_has_expired_is_not_damaged() 
     let port = node.node.query();
     port.promote(&tenant(), id(1)).await.unwrap();
 
-    let answer = node.find(&tenant(), 1).await.unwrap();
-    let reasons = Vec::from_iter(answer.missing.iter().map(|part| &part.reason));
-    assert_eq!(reasons, [DROPS_HAVE_EXPIRED]);
-    assert_eq!(read(answer).await.0.len(), 1);
+    for _before_and_after_its_page in 0..2 {
+        let answer = node.find(&tenant(), 1).await.unwrap();
+        let reasons = Vec::from_iter(answer.missing.iter().map(|part| &part.reason));
+        assert_eq!(reasons, [DROPS_HAVE_EXPIRED]);
+        assert_eq!(read(answer).await.0.len(), 1);
+        node.flush().await;
+    }
     node.node.stop().await;
 }

@@ -27,8 +27,8 @@ use spandrel_runtime::wire::query_request::Question;
 use self::merged_reader::MergedReader;
 use self::message::{OpenedTrace, decode_trace};
 use self::parts::{
-    Answers, merge_absences, merged_head, missing_commit, overrule_outdated_decisions,
-    removed_journal, unread_journals,
+    Answers, expired_spans, merge_absences, merged_head, missing_commit,
+    overrule_outdated_decisions, removed_journal, unread_journals,
 };
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerError, RemoteReader, WRONG_ANSWER,
@@ -228,8 +228,13 @@ impl Coordinator {
         } else {
             Vec::new()
         };
+        let expired = expired_spans(self, shard, &head).filter(|_| marks == Marks::Shown);
         let cause = (unread.first().cloned())
-            .or_else(|| removed_journal(&holders, shard))
+            .or_else(|| match expired {
+                // A holder may have named the cause.
+                Some(part) => missing.is_empty().then_some(part),
+                None => removed_journal(&holders, shard),
+            })
             .filter(|_| head.may_have_been_dropped());
         parts.retain(|part| part.found.has_spans);
         let has_unknown_drop = head.state == TraceState::Open

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence};
-use spandrel_model::search::{MissingPart, TraceState, add_missing};
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, TraceState, add_missing};
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
 
@@ -197,6 +197,17 @@ pub(crate) fn unread_journals(
         Vec::from_iter(nodes.filter_map(|node| Some(missing_in(shard, node, reason(node)?))));
     unread.sort_by_key(|part| part.reason != SILENT_JOURNAL);
     unread
+}
+
+/// The missing part for the dropped spans of a trace that began before the recovery window. Their journal may have been the
+/// only one with a record of them.
+pub(crate) fn expired_spans(
+    coordinator: &Coordinator,
+    shard: ShardId,
+    head: &TraceHead,
+) -> Option<MissingPart> {
+    let is_recent = coordinator.local().is_within_window(head.extent?.start);
+    (!is_recent).then(|| missing_in(shard, coordinator.parts.node, DROPS_HAVE_EXPIRED))
 }
 
 /// The missing part for the journal of a node that has left the cluster.
