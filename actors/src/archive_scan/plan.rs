@@ -16,8 +16,6 @@ use spandrel_storage::block::ContinuedTrace;
 use super::ScanError;
 use crate::limits::SCAN_HEADS_AT_ONCE;
 
-const HOUR_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
-
 /// The size of each object, by its name.
 type Sizes = BTreeMap<String, u64>;
 
@@ -54,7 +52,7 @@ impl Corrections {
     /// Takes an archive with the traces that it continues.
     fn add(&mut self, head: &Head, continued: &[ContinuedTrace], range: &Range<UnixNanos>) {
         // A summary without the start of its trace seems to begin in its own hour.
-        let hour = head.entry.id.bucket.start(HOUR_NANOS);
+        let hour = head.entry.id.bucket.start(UnixNanos::PER_HOUR);
         let is_stray = |trace: &ContinuedTrace| trace.is_divided && trace.start >= hour;
         let is_of_0_2 = head.vocabulary_request().is_none();
         self.has_strays |= is_of_0_2 || continued.iter().any(is_stray);
@@ -82,7 +80,7 @@ pub(super) async fn parts_to_read(
     let (mut parts, mut corrections) = (Vec::new(), Corrections::default());
     let (mut listed, mut reach) = (range.start..range.start, range.clone());
     while listed.end < reach.end {
-        listed.end = reach.end.plus(HOUR_NANOS);
+        listed.end = reach.end.plus(UnixNanos::PER_HOUR);
         let hours = heads_by_hour(store, &sizes, &listed, &mut corrections)
             .await?
             .into_iter();
@@ -132,7 +130,9 @@ fn crosses(range: &Range<UnixNanos>, start: UnixNanos, end: UnixNanos) -> bool {
         (
             time >= range.start,
             time >= range.end,
-            range.contains(&time).then_some(time.0 / (24 * HOUR_NANOS)),
+            range
+                .contains(&time)
+                .then_some(time.0 / (24 * UnixNanos::PER_HOUR)),
         )
     };
     side(start) != side(end)
@@ -158,7 +158,7 @@ async fn heads_by_hour(
     range: &Range<UnixNanos>,
     corrections: &mut Corrections,
 ) -> Result<BTreeMap<Bucket, Vec<Head>>, ScanError> {
-    let first = Bucket::containing(range.start.minus(MAX_TIME_AHEAD_NANOS), HOUR_NANOS);
+    let first = Bucket::containing(range.start.minus(MAX_TIME_AHEAD_NANOS), UnixNanos::PER_HOUR);
     let is_wanted = |name: &str| names::archive_of_head(name).is_some_and(|id| id.bucket >= first);
     let wanted = sizes.keys().filter(|name| is_wanted(name));
     let reads = wanted.map(|name| read_head(store, name, sizes));

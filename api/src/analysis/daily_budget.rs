@@ -16,7 +16,6 @@ use crate::limits::{
 };
 
 const BUDGET: Limit = Limit::KeptBytesPerDay;
-const HOUR_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
 
 /// Adds the use of the tenant's budget, if it has one. Nodes earn a budget continuously, so its use is a recent rate.
 pub(crate) async fn add_use(query: &dyn Query, view: &mut TenantView) {
@@ -49,7 +48,7 @@ pub(crate) async fn warnings(
 async fn warning(query: &dyn Query, tenant: &TenantId, budget: u64) -> Option<String> {
     // The last minutes say too little at night, and the last day says too little about a new tenant.
     let to = now();
-    let of_day = kept_bytes(query, tenant, to.minus(24 * HOUR_NANOS), to);
+    let of_day = kept_bytes(query, tenant, to.minus(24 * UnixNanos::PER_HOUR), to);
     let (recent, of_day) = join(recent_per_day(query, tenant), of_day).await;
     let kept = recent.into_iter().chain(of_day).reduce(f64::max)?;
     let factor = kept / budget as f64;
@@ -71,7 +70,7 @@ async fn recent_per_day(query: &dyn Query, tenant: &TenantId) -> Option<f64> {
     let whole = kept(from, to).await?;
     let (early, late) = join(kept(from, middle), kept(middle, to)).await;
     let halves = early.zip(late).map_or(whole, |(early, late)| early + late);
-    let hours = 1 + u32::from(from.0 / HOUR_NANOS < to.0 / HOUR_NANOS);
+    let hours = 1 + u32::from(from.0 / UnixNanos::PER_HOUR < to.0 / UnixNanos::PER_HOUR);
     Some(extrapolated(whole, halves, hours))
 }
 

@@ -7,7 +7,7 @@ use futures_util::stream::{self, StreamExt};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{Query, TraceAbsence, TraceAnswer, TraceLookup, TraceReader};
-use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart};
+use spandrel_model::search::MissingPart;
 
 use super::budget::{Budget, in_time};
 use super::distinct::DistinctReader;
@@ -54,7 +54,7 @@ pub(crate) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
 pub(crate) fn why_unread(missing: &[MissingPart]) -> Option<&'static str> {
     match missing {
         [] => None,
-        _ if missing.iter().all(|part| part.reason == DROPS_HAVE_EXPIRED) => Some(
+        _ if missing.iter().all(MissingPart::has_expired) => Some(
             "the first spans of this trace were dropped, and are older than the recovery window",
         ),
         _ => Some("some nodes that may hold spans of this trace did not answer"),
@@ -134,6 +134,7 @@ async fn pieces_of(
 #[cfg(test)]
 mod tests {
     use spandrel_model::ids::{NodeId, UnixNanos};
+    use spandrel_model::search::DROPS_HAVE_EXPIRED;
 
     use super::*;
 

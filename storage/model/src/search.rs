@@ -287,6 +287,14 @@ pub struct MissingPart {
     pub reason: String,
 }
 
+impl MissingPart {
+    /// Whether it consists of dropped spans that have expired, which no further attempt would find.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        self.reason == DROPS_HAVE_EXPIRED
+    }
+}
+
 /// The part of an answer that says what the answer covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Receipt {
@@ -357,8 +365,7 @@ impl Receipt {
 
     /// Removes the parts with [`DROPS_HAVE_EXPIRED`], for a caller that asks only about the traces that still exist.
     pub fn accept_expired_drops(&mut self) {
-        self.missing
-            .retain(|part| part.reason != DROPS_HAVE_EXPIRED);
+        self.missing.retain(|part| !part.has_expired());
     }
 
     /// Adds the receipt of another answer: its counters, its missing parts, and its watermark if that is older.

@@ -23,7 +23,7 @@ struct Holders {
 }
 
 impl Holders {
-    /// Those that have all of the shard. Until there is one, a holder of any term counts as if it had: in doubt, a tenant
+    /// The members that have all of the shard. Until there is one, a holder of any term counts as if it had: in doubt, a tenant
     /// seems smaller and keeps more.
     fn counted(&self) -> &BTreeSet<NodeId> {
         if self.of_all_terms.is_empty() {

@@ -10,7 +10,7 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
 use spandrel_model::search::{
-    ColdReads, DROPS_HAVE_EXPIRED, FoundTrace, Receipt, SearchRequest, TraceState,
+    ColdReads, FoundTrace, MissingPart, Receipt, SearchRequest, TraceState,
 };
 use spandrel_model::tenancy::Limit;
 use spandrel_runtime::{Shared, Stage, TraceSpans, describe};
@@ -223,11 +223,7 @@ impl Fetching<'_> {
             }
         }
         let spans = whole.spans;
-        // No further attempt would find the spans that have expired.
-        let is_unread = answer
-            .missing
-            .iter()
-            .any(|part| part.reason != DROPS_HAVE_EXPIRED);
+        let is_unread = !answer.missing.iter().all(MissingPart::has_expired);
         if is_unread && spans.len() < known_spans.max(answer.span_count) as usize {
             return Err(Gap::Damaged.into());
         }

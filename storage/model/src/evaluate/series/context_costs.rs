@@ -10,15 +10,13 @@ use crate::otlp::RawContext;
 use crate::query::Value;
 use crate::series::Cost;
 
-const HOUR_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
-
 /// The hour of a span, and the hash of its resource and scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ContextId(u64, u64);
 
 impl ContextId {
     pub(super) fn new(context: &RawContext<'_>, start: UnixNanos) -> Self {
-        Self(start.0 / HOUR_NANOS, context.cost_hash())
+        Self(start.0 / UnixNanos::PER_HOUR, context.cost_hash())
     }
 }
 

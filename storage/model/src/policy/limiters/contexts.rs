@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use crate::ids::UnixNanos;
 use crate::otlp::RawContext;
 
-const HOUR_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
-
 /// Distinct pairs of a resource and a scope, each as a short hash and a size.
 #[derive(Debug, Clone, Default)]
 pub struct Contexts(BTreeSet<(u32, u32)>);
@@ -26,7 +24,7 @@ impl Contexts {
     }
 }
 
-/// Those that a tenant has paid for in the current hour.
+/// The resources and scopes that a tenant has paid for in the current hour.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Paid {
     hour: u64,
@@ -36,7 +34,7 @@ pub(super) struct Paid {
 impl Paid {
     /// Forgets all in a new hour, or if they are more than `most`.
     pub(super) fn advance(&mut self, now: UnixNanos, most: usize) {
-        let hour = now.0 / HOUR_NANOS;
+        let hour = now.0 / UnixNanos::PER_HOUR;
         if hour != self.hour || self.contexts.0.len() > most {
             (self.hour, self.contexts) = (hour, Contexts::default());
         }
