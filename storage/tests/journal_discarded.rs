@@ -102,6 +102,32 @@ fn records_next_to_a_number_are_found_across_frames_slices_and_terms() {
     });
 }
 
+/// A primary told its predecessor to keep a record that only that one had, and its spans counted twice.
+#[test]
+fn the_numbers_between_the_terms_of_a_frame_are_no_records() {
+    let records = [(1, 1), (1, 2), (3, 1), (4, 1)].map(|(term, at)| (SHARD, lsn_of(term, at)));
+    for has_discarded in [false, true] {
+        let make = |journal: &Journal| {
+            if has_discarded {
+                commit(journal, &[(lsn_of(1, 1), lsn_of(1, 3))]);
+                journal.discard_after(SHARD, Lsn(0), lsn_of(1, 3)).unwrap();
+            }
+            journal.commit(&[frame(&records)], UnixNanos(NOW)).unwrap();
+            commit(journal, &[(lsn_of(4, 2), lsn_of(4, 2))]);
+        };
+        in_every_state(make, |journal| {
+            let floor = |lsn| journal.floor(SHARD, lsn).unwrap();
+            for (_, lsn) in records {
+                assert_eq!(floor(lsn), Some(lsn));
+            }
+            assert_eq!(floor(lsn_of(1, 3)), Some(lsn_of(1, 2)));
+            assert_eq!(floor(lsn_of(2, 1)), Some(lsn_of(1, 2)));
+            assert_eq!(floor(lsn_of(3, 2)), Some(lsn_of(3, 1)));
+            assert_eq!(journal.is_discarded(SHARD, lsn_of(1, 3)), has_discarded);
+        });
+    }
+}
+
 #[test]
 fn discarded_records_stay_discarded_and_later_ones_are_found() {
     let make = |journal: &Journal| {

@@ -97,16 +97,15 @@ impl Journal {
 
     /// Removes the records of these frames from the discarded ones.
     fn restore_discarded(&self, frames: &[EncodedFrame]) -> Result<(), JournalError> {
-        for range in frames.iter().flat_map(EncodedFrame::ranges) {
-            let overlaps = {
-                let discarded = self.discarded.read();
-                discarded.overlaps(range)
-            };
-            if overlaps {
-                let (removed, remaining) = {
-                    let mut discarded = self.discarded.write();
-                    discarded.remove(range)
-                };
+        let overlaps = |range: &LsnRange| self.discarded.read().overlaps(range);
+        for frame in frames {
+            if !frame.ranges().iter().any(overlaps) {
+                continue;
+            }
+            // The numbers between two terms of a frame stay discarded.
+            let ranges = Frame::decode(frame.bytes())?.ranges_by_term();
+            for range in ranges.iter().filter(|range| overlaps(range)) {
+                let (removed, remaining) = self.discarded.write().remove(range);
                 self.checkpoints
                     .replace_discarded(range.shard, &removed, &remaining)?;
             }
@@ -253,10 +252,30 @@ impl Journal {
             }
             match last.map(|last| (last, self.discarded_start(shard, last))) {
                 Some((_, Some(start))) => lsn = Lsn(start.0.saturating_sub(1)),
-                Some((last, None)) => return Ok(Some(last)),
+                Some((last, None)) => match self.record_before_gap(shard, last)? {
+                    Some(before) => lsn = before,
+                    None => return Ok(Some(last)),
+                },
                 None => return Ok(None),
             }
         }
+    }
+
+    /// If a number lies between the terms of one frame, the record before it. A follower that catches up gets such frames, and
+    /// the index has only their first and last numbers.
+    fn record_before_gap(&self, shard: ShardId, lsn: Lsn) -> Result<Option<Lsn>, JournalError> {
+        let later = self.locate_from(shard, Lsn::before_term(lsn.term().next()).next())?;
+        let id = self.locate(shard, lsn)?;
+        let frame = match later.filter(|(_, later)| Some(*later) == id) {
+            None => return Ok(None),
+            Some((_, id)) => match self.frame(id) {
+                Err(JournalError::Corrupt(_) | JournalError::Gone { .. }) => return Ok(None),
+                frame => frame?,
+            },
+        };
+        let own = frame.records().iter().filter(|head| head.shard == shard);
+        let floor = own.map(|head| head.lsn).filter(|it| *it <= lsn).max();
+        Ok(floor.filter(|floor| *floor < lsn))
     }
 
     /// The highest record number of a shard that was ever committed here and not discarded; 0 when there was none.

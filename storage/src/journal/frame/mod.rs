@@ -235,6 +235,14 @@ impl Frame {
         ranges_of(&self.heads)
     }
 
+    /// Ranges of its records that each lie within a term, and so have no gaps.
+    pub(crate) fn ranges_by_term(&self) -> Vec<LsnRange> {
+        let runs = self
+            .heads
+            .chunk_by(|one, next| one.lsn.term() == next.lsn.term());
+        runs.flat_map(ranges_of).collect()
+    }
+
     /// The kinds of its records as a bit set.
     pub(crate) fn kinds(&self) -> u8 {
         self.heads
