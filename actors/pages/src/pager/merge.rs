@@ -73,10 +73,10 @@ impl Split {
         if let Some(whole) =
             newest(&self.others)?.filter(|summary| u64::from(summary.span_count) == rows)
         {
-            return Ok((
-                vec![whole],
-                self.own.is_empty() || (self.is_compared && self.own.len() == 1),
-            ));
+            // A copy may repeat as many spans as its summary counts beyond the stored ones.
+            let has_copies = self.others.iter().any(|one| one.fragment.is_copied());
+            let is_new = self.is_compared && self.own.len() == 1 && !has_copies;
+            return Ok((vec![whole], self.own.is_empty() || is_new));
         }
         // Up to 0.2, very late spans could get a summary of their own.
         let hours = self.others.chunk_by(|one, next| one.bucket == next.bucket);
