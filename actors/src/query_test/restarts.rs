@@ -1,6 +1,13 @@
-//! A node that returns copies the hours that it has missed a part of.
+//! Nodes that come and go keep no surplus on their disks.
 
-use super::cluster::support::members::{Cluster, stop_all};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use spandrel_model::ids::ShardId;
+
+use super::cluster::support::members::{Cluster, move_shards, stop_all};
 use super::cluster::support::{TestNode, pass, span};
 use super::cluster::tenant;
 
@@ -43,4 +50,42 @@ async fn restarts_store_no_span_again() {
         assert_eq!(stored, [50 * u64::from(number); 3]);
     }
     stop_all(nodes.into_iter().map(|one| one.node)).await;
+}
+
+/// Records that were on their way to the disk seemed needed, so the journal was not trimmed until a restart.
+#[tokio::test(start_paused = true)]
+async fn a_node_needs_no_record_of_a_shard_that_it_has_lost_under_load() {
+    let mut cluster = Cluster::new();
+    let millis = Arc::new(AtomicU64::new(0));
+    let slow = Arc::clone(&millis);
+    let takes = move || Duration::from_millis(slow.load(Ordering::Relaxed));
+    cluster.disk_times.insert(3, Arc::new(takes));
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(30).await;
+    move_shards(&nodes[0].node, 1, &[1, 2, 3]).await;
+
+    millis.store(900, Ordering::Relaxed);
+    let load = join_all((1..=40).map(async |id| {
+        tokio::time::sleep(Duration::from_millis(100 * u64::from(id))).await;
+        let spans = Vec::from_iter((1..=10).map(|trace| span(trace, id, 0)));
+        let _ = nodes[0].try_send(&tenant(), &spans).await;
+    }));
+    let removal = async {
+        pass(1).await;
+        let admin = nodes[2].node.admin();
+        let (left, ()) = tokio::join!(admin.leave_node(), move_shards(&nodes[0].node, 1, &[1, 2]));
+        left.unwrap();
+    };
+    tokio::join!(load, removal);
+    millis.store(0, Ordering::Relaxed);
+    pass(120).await;
+
+    let storage = &nodes[2].node.shared.storage;
+    for shard in (0..storage.router.shards()).map(ShardId) {
+        assert_eq!(
+            storage.checkpoints.mark(shard),
+            storage.journal.last_lsn(shard)
+        );
+    }
+    stop_all(nodes.map(|one| one.node)).await;
 }

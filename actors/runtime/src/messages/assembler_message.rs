@@ -74,6 +74,8 @@ pub enum AssemblerMessage {
     Tick,
     /// The new role of this node, and its generation.
     Role(ShardRole, Generation),
+    /// The last record that this node has taken before it left the shard. The journal may not have it yet.
+    Left(Lsn),
     /// Discards the state of the shard; its records up to this one are committed. The response follows when no trace is
     /// left: kept traces are written to a block first.
     Reset(Lsn, oneshot::Sender<()>),

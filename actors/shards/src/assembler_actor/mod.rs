@@ -216,6 +216,7 @@ impl AssemblerState {
                 let decides = role == ShardRole::Primary;
                 self.become_role(role, &Step { decides, ..step });
             }
+            AssemblerMessage::Left(last) => self.state.discard(Lsn(u64::MAX), last),
             AssemblerMessage::Reset(counted, reply) => {
                 // After a restart only the checkpoint tells which replayed keeps this node is still a holder of.
                 self.commit_saved();

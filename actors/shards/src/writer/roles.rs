@@ -5,10 +5,10 @@ use std::sync::Arc;
 use ractor::{ActorProcessingErr, ActorRef};
 use spandrel_cluster::placement::{ReplicaForecast, least_replicas};
 use spandrel_cluster::{FollowerShard, PrimaryShard};
-use spandrel_model::ids::{ShardId, Term};
+use spandrel_model::ids::{Lsn, ShardId, Term};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::ShardRecord;
-use spandrel_runtime::ShardRole;
+use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::local_shard::Role;
 use super::work::Record;
@@ -183,10 +183,16 @@ impl WriterState {
         tracing::debug!(node = self.shared.node.0, shard = id.0, "leaves a shard");
         self.shared.storage.checkpoints.discard(id, term);
         if let Some(shard) = self.shards.get_mut(id) {
-            if let Role::Primary(mut primary) = std::mem::replace(&mut shard.role, Role::None) {
-                drop(primary.take_uncommitted());
-            }
+            let last = match std::mem::replace(&mut shard.role, Role::None) {
+                Role::Primary(mut primary) => {
+                    drop(primary.take_uncommitted());
+                    primary.last
+                }
+                Role::Follower(follower) => follower.last,
+                Role::None => Lsn(0),
+            };
             shard.is_discarded = true;
+            let _ = shard.assembler().cast(AssemblerMessage::Left(last));
         }
         self.stop_leading(id, ShardRole::None);
     }
