@@ -2,7 +2,6 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use redb::{ReadOnlyTable, ReadableTable};
 use spandrel_model::ids::{Bucket, TenantId};
@@ -36,18 +35,17 @@ impl BlockStore {
     ) -> Result<HashedPages, BlockError> {
         panic_as_damage(|| {
             let view = self.view(bucket)?;
-            let (mut policies, mut waiting) = (Vec::new(), Vec::new());
+            let (mut policies, mut waiting) = (Vec::new(), all_pages(&view)?);
+            waiting.retain(|(page, ..)| *page > after);
+            let owners = BTreeSet::from_iter(waiting.iter().map(|(_, tenant, _)| *tenant));
             let mut order = KeyOrder::of_table("tenants");
             for row in view.table(TENANTS)?.iter()? {
                 let (name, number) = row?;
                 order.check(name.value().to_owned(), true)?;
                 let tenant: TenantId = name.value().parse().map_err(|_| corrupt("tenant"))?;
                 let number = number.value();
-                let pages = (number, after.saturating_add(1))..(number, u64::MAX);
-                let mut pages = pages_in(&view, pages)?;
-                if !pages.is_empty() {
+                if owners.contains(&number) {
                     policies.push((number, ValueHasher::new(&tenant), policy(&tenant)));
-                    waiting.append(&mut pages);
                 }
             }
             waiting.sort_unstable();
@@ -87,26 +85,25 @@ impl BlockStore {
     /// When the block cannot be read, or a page is missing in its list.
     pub fn pages(&self, bucket: Bucket) -> Result<BTreeSet<u64>, BlockError> {
         panic_as_damage(|| {
-            let view = self.view(bucket)?;
-            let pages = pages_in(&view, (0, 0)..(u16::MAX, u64::MAX))?;
-            let spans: u64 = pages.iter().map(|(.., spans)| spans).sum();
-            if spans == view.meta()?.spans {
-                Ok(pages.into_iter().map(|(page, ..)| page).collect())
-            } else {
-                Err(corrupt("list of pages"))
-            }
+            let pages = all_pages(&self.view(bucket)?)?;
+            Ok(pages.into_iter().map(|(page, ..)| page).collect())
         })
     }
 }
 
-/// The pages in a range of the list: each with its tenant and its number of spans.
-fn pages_in(view: &View, range: Range<(u16, u64)>) -> Result<Vec<(u64, u16, u64)>, BlockError> {
+/// Each page with its tenant and its number of spans. Only the whole list shows that none is missing; the index would rule
+/// out the values of such a page.
+fn all_pages(view: &View) -> Result<Vec<(u64, u16, u64)>, BlockError> {
     let (mut pages, mut order) = (Vec::new(), KeyOrder::of_table("list of pages"));
-    for row in view.table(PAGES)?.range(range.clone())? {
+    for row in view.table(PAGES)?.iter()? {
         let (key, row) = row?;
         let (tenant, page) = key.value();
-        order.check((tenant, page), range.contains(&(tenant, page)))?;
+        order.check((tenant, page), true)?;
         pages.push((page, tenant, u64::from(row.value().0)));
+    }
+    let spans: u64 = pages.iter().map(|(.., spans)| spans).sum();
+    if spans != view.meta()?.spans {
+        return Err(corrupt("list of pages"));
     }
     Ok(pages)
 }
