@@ -1,15 +1,19 @@
-//! A client repeats spans that a block has, but cannot read.
+//! A block has spans of a trace, but cannot read them.
 
 use std::sync::Arc;
 
-use spandrel_model::ids::{ShardId, TenantId, UnixNanos};
+use spandrel_model::ids::{ShardId, SpanId, TenantId, UnixNanos};
 use spandrel_model::search::SearchFilter;
 use spandrel_runtime::Clock;
 use spandrel_storage::block::{BlockOptions, BlockStore};
 use spandrel_storage::disk::SimulatedDisk;
 
-use super::cluster::support::members::Cluster;
+use super::cluster::support::members::{Cluster, stop_all};
 use super::cluster::support::{Sent, pass, span, trace_id};
+
+fn both_spans() -> [Sent; 2] {
+    [span(1, 1, 0), span(1, 2, 1)]
+}
 
 /// How many span ids and whole spans of trace 1 can be read; `None` if its fragment or its summary cannot.
 fn readable(blocks: &BlockStore, shard: ShardId) -> Option<(usize, usize)> {
@@ -21,16 +25,16 @@ fn readable(blocks: &BlockStore, shard: ShardId) -> Option<(usize, usize)> {
     visited.ok().map(|()| (ids.len(), spans))
 }
 
-/// The span count that a search shows after the two spans of a trace came again, when only so many of their ids and none of
-/// their bytes could be read.
-async fn span_count_after_repeat(readable_ids: usize) -> u32 {
+/// A cluster whose stopped node can read only so many ids of the two spans of trace 1 and none of their bytes, and the time at
+/// which these were sent.
+async fn with_damaged_page(readable_ids: usize) -> (Cluster, UnixNanos) {
     let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
-    let (disk, sent) = (SimulatedDisk::new(1), [span(1, 1, 0), span(1, 2, 1)]);
+    let disk = SimulatedDisk::new(1);
     cluster.replication = 1;
     cluster.disks.insert(1, disk.clone());
     let node = cluster.test_node(cluster.found().await);
     let sent_at = cluster.clock.now();
-    node.send(&tenant, &sent).await;
+    node.send(&tenant, &both_spans()).await;
     pass(60).await;
     node.flush().await;
     let storage = &node.node.shared.storage;
@@ -52,11 +56,16 @@ async fn span_count_after_repeat(readable_ids: usize) -> u32 {
     };
     let mut offsets = (4_096..disk.len_of(&path).unwrap()).step_by(13);
     assert!(offsets.find(damages).is_some());
+    (cluster, sent_at)
+}
 
+/// The span count that a search shows after the damaged spans came again.
+async fn span_count_after_repeat(readable_ids: usize) -> u32 {
+    let ((cluster, sent_at), tenant) = (with_damaged_page(readable_ids).await, TenantId::default());
     let node = cluster.test_node(cluster.restart(1).await);
     pass(10).await;
     let before_ms = cluster.clock.now().since(sent_at) / UnixNanos::PER_MILLI;
-    let again = sent.map(|span| Sent { before_ms, ..span });
+    let again = both_spans().map(|span| Sent { before_ms, ..span });
     node.send(&tenant, &again).await;
     pass(60).await;
     node.flush().await;
@@ -68,11 +77,31 @@ async fn span_count_after_repeat(readable_ids: usize) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_count_once_if_their_ids_are_damaged() {
+async fn repeated_spans_count_once_if_their_ids_are_damaged() {
     assert_eq!(span_count_after_repeat(0).await, 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_count_once_if_their_other_bytes_are_damaged() {
+async fn repeated_spans_count_once_if_their_other_bytes_are_damaged() {
     assert_eq!(span_count_after_repeat(2).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_node_gets_a_late_span_and_is_told_of_the_damage() {
+    let ((cluster, _), tenant) = (with_damaged_page(2).await, TenantId::default());
+    let holder = cluster.test_node(cluster.restart(1).await);
+    pass(10).await;
+    let other = cluster.test_node(cluster.join(2).await);
+    let lookup = other.node.query().trace(&tenant, trace_id(1)).await;
+    assert!(lookup.is_err_and(|error| error.message.contains("node repair")));
+
+    holder.send(&tenant, &[span(1, 3, 1)]).await;
+    let missing = other.find(&tenant, 1).await.unwrap().missing;
+    assert!(
+        missing
+            .iter()
+            .any(|part| part.reason.contains("node repair"))
+    );
+    assert!(other.spans(&tenant, 1).await.contains(&SpanId([3; 8])));
+    stop_all([holder.node, other.node]).await;
 }

@@ -15,6 +15,7 @@ use spandrel_runtime::wire::TracePiece;
 use tokio::time::Instant;
 
 use crate::limits::{HOLDERS_RETRY_MS, MAX_PEER_READERS, PEER_READER_IDLE_MS};
+use crate::store::CORRUPT_BLOCK;
 
 /// Splits the pieces of a reader into messages, and marks the last one.
 pub(crate) struct Chunks {
@@ -30,6 +31,24 @@ impl Chunks {
         let rest = reader.next().await?.unwrap_or_default();
         let next = reader.next().await?;
         Ok(Self { reader, rest, next })
+    }
+
+    /// The same for a trace, whose reader goes on after a damaged page. It also returns the error of a page that it has left out.
+    pub(crate) async fn open_past_damage(
+        mut reader: Box<dyn TraceReader>,
+    ) -> Result<(Self, Option<PortError>), PortError> {
+        let (mut pieces, mut damage) = ([None, None], None);
+        for piece in &mut pieces {
+            *piece = loop {
+                match reader.next().await {
+                    Err(error) if error.code == CORRUPT_BLOCK => damage = Some(error),
+                    read => break read?,
+                }
+            };
+        }
+        let [first, next] = pieces;
+        let rest = first.unwrap_or_default();
+        Ok((Self { reader, rest, next }, damage))
     }
 
     pub(crate) async fn next(&mut self) -> Result<TracePiece, PortError> {

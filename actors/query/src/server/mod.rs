@@ -18,7 +18,7 @@ use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Lsn, NodeId, TenantId, TraceId};
-use spandrel_model::search::SearchRequest;
+use spandrel_model::search::{MissingPart, SearchRequest};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::coordinator::{not_member, read_in_sync};
-use crate::coverage::Part;
+use crate::coverage::{ALL_TIMES, Gap, Part, missing_part};
 use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
 use crate::kinds::search::continued::{Continuing, encode_continued};
@@ -48,7 +48,7 @@ use crate::message::{
     malformed,
 };
 use crate::plan::NodePart;
-use crate::store::{BLOCK_REMOVED, QueryPort, Reading, Share};
+use crate::store::{BLOCK_REMOVED, CORRUPT_BLOCK, ONLY_IN_BLOCKS, QueryPort, Reading, Share};
 
 /// The handler of [`PeerService::Query`]. Cheap to clone.
 #[derive(Clone)]
@@ -361,7 +361,8 @@ impl QueryServer {
     async fn open(&self, sender: &Sender, question: OpenTrace) -> Result<OpenedTrace, PortError> {
         let (tenant, trace_id) = (sender.tenant.clone(), decode_trace_id(&question.trace_id)?);
         let part = decode_part(question.part, self.local.shard_count())?;
-        if !part.stored.contains(self.local.shard(&tenant, trace_id)) {
+        let shard = self.local.shard(&tenant, trace_id);
+        if !part.stored.contains(shard) {
             return Err(malformed("part")().into());
         }
         let Part {
@@ -384,8 +385,17 @@ impl QueryServer {
             Ok(found) => found,
             Err(absence) => return Ok(OpenedTrace::Absent(absence)),
         };
-        let mut chunks = Chunks::open(found.reader).await?;
+        // The journal may have spans that no other node has, so a damaged page must not withhold them.
+        let (mut chunks, skipped) = Chunks::open_past_damage(found.reader).await?;
         let first = chunks.next().await?;
+        if let Some(error) = skipped.as_ref().filter(|_| first.bytes.is_empty()) {
+            let message = format!("{}, so the trace {ONLY_IN_BLOCKS}", error.message);
+            return Err(PortError::new(error.class, CORRUPT_BLOCK, message));
+        }
+        let skipped = skipped.map(|_| MissingPart {
+            shards: vec![shard],
+            ..missing_part(self.node, ALL_TIMES, Gap::Damaged)
+        });
         let reader = if first.last {
             0
         } else {
@@ -393,7 +403,11 @@ impl QueryServer {
         };
         Ok(OpenedTrace::Found(OpenedPart {
             head: found.head,
-            missing: damage.into_iter().chain(receipt.missing).collect(),
+            missing: damage
+                .or(skipped)
+                .into_iter()
+                .chain(receipt.missing)
+                .collect(),
             first,
             reader,
         }))

@@ -56,6 +56,7 @@ pub(crate) use self::census::TraceSink;
 pub(crate) use self::divided::{LatestStarts, WantedDivided};
 pub(crate) use self::names::NameSink;
 pub use self::older_keeps::UpgradeNote;
+pub(crate) use self::port::CORRUPT_BLOCK;
 pub(crate) use self::scan::{Effort, Scanned, SpanSelection, SpanSink, Weights, sums_know};
 pub(crate) use self::task::Task;
 pub(crate) use self::traces::first_keep::FirstKeep;

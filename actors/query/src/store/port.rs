@@ -208,11 +208,14 @@ pub(crate) fn stored_decision(decision: &SummaryDecision) -> DecisionView {
     }
 }
 
+/// The code of the error for a damaged part of a block.
+pub(crate) const CORRUPT_BLOCK: &str = "corrupt_block";
+
 /// Converts a block error. Another node may have damaged data intact, and a failed read may succeed later.
 pub(crate) fn block_error(error: BlockError) -> PortError {
     let message = error.to_string();
     if error.is_damage() || matches!(error, BlockError::Unopenable { .. }) {
-        return PortError::new(ErrorClass::Corrupt, "corrupt_block", message);
+        return PortError::new(ErrorClass::Corrupt, CORRUPT_BLOCK, message);
     }
     PortError::unavailable("disk", message, PRESSURE_RETRY_MS)
 }

@@ -97,7 +97,7 @@ pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
     }
 }
 
-/// The end of the error of a node whose journal does not know a trace, and whose blocks may.
+/// The end of the error of a node whose journal has no spans of a trace, and whose blocks may.
 pub(crate) const ONLY_IN_BLOCKS: &str = "cannot be opened: run `spandrel node repair`";
 
 impl Store {
