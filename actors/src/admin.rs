@@ -41,7 +41,7 @@ fn unavailable(reason: impl std::fmt::Display) -> PortError {
 }
 
 impl AdminPort {
-    /// The table of the members, with the lost blocks and the copies of those that answer.
+    /// The table of the members, with the lost and damaged blocks and the copies of those that answer.
     async fn view(&self) -> ClusterView {
         let mut view = self.member.view().await;
         let peers = &Peers {
@@ -51,9 +51,10 @@ impl AdminPort {
             if one.node == self.shared.node {
                 let progress = &self.shared.copy_progress;
                 one.lost_blocks = progress.lost_for_good.load(Ordering::Relaxed);
+                one.damaged_blocks = progress.damaged.lock().len() as u64;
                 one.copying = *progress.copying.lock();
             } else if one.version.is_some() && !self.member.link.is_older(one.node, VERSION_0_3) {
-                (one.lost_blocks, one.copying) =
+                (one.lost_blocks, one.damaged_blocks, one.copying) =
                     peers.older_data(one.node).await.unwrap_or_default();
             }
         });

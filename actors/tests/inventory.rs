@@ -7,11 +7,13 @@ use std::sync::Arc;
 use spandrel_model::ids::{Bucket, NodeId, SpanId, TenantId, UnixNanos};
 use spandrel_model::predicate::Test;
 use spandrel_model::search::SearchFilter;
+use spandrel_model::settings::Replication;
+use spandrel_model::tenancy::Author;
 use spandrel_storage::block::{BlockOptions, BlockStore, Inventory, PagePlace, Wanted};
 use spandrel_storage::disk::{Disk, SimulatedDisk};
 
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{TestNode, pass, span};
+use crate::support::{TestNode, apply, pass, span};
 
 const TRACES: std::ops::Range<u8> = 1..40;
 /// The node whose block is damaged; it has its own disk.
@@ -222,4 +224,75 @@ async fn a_missing_block_is_rebuilt() {
             .unwrap();
     };
     check_repair(true, removes_block, |found| found == 0).await;
+}
+
+/// Two nodes with one replica, of which the second has a damaged page.
+async fn with_damaged_last_copy(cluster: &mut Cluster) -> [TestNode; 2] {
+    cluster.replication = 1;
+    cluster.bucket_nanos = BUCKET_S * UnixNanos::PER_SECOND;
+    cluster.disks.insert(VICTIM, SimulatedDisk::new(VICTIM));
+    let first = cluster.test_node(cluster.found().await);
+    let second = cluster.test_node(cluster.join(VICTIM).await);
+    pass(60).await;
+    let spans = Vec::from_iter(TRACES.map(|trace| span(trace, 1, 0)));
+    first.send(&TenantId::default(), &spans).await;
+    pass(60).await;
+    second.flush().await;
+    let sealed_nanos = (BUCKET_S + SEALED_S) * UnixNanos::PER_SECOND;
+    cluster.clock.jump(sealed_nanos);
+    pass(40).await;
+    second.node.stop().await;
+    let disk = &cluster.disks[&VICTIM];
+    disk.restore(&disk.image());
+    damage(
+        cluster,
+        Bucket(u32::try_from(1_800_000_000 / BUCKET_S).unwrap()),
+    );
+    let second = cluster.test_node(cluster.restart(VICTIM).await);
+    // It ends between two ticks of the comparer.
+    pass(22).await;
+    [first, second]
+}
+
+/// The damaged blocks and the lacking copies that a node shows.
+async fn damage_and_lack(node: &TestNode) -> (Vec<u64>, bool) {
+    let view = node.node.admin().cluster().await;
+    let damaged = view.nodes.iter().map(|one| one.damaged_blocks);
+    (damaged.collect(), view.lacking_copies > 0)
+}
+
+/// It reported that all was well, because there was nothing to compare.
+#[tokio::test(start_paused = true)]
+async fn a_repair_finds_the_damage_in_the_last_copy() {
+    let mut cluster = Cluster::new();
+    let nodes = with_damaged_last_copy(&mut cluster).await;
+    let admin = nodes[1].node.admin();
+    admin.repair().await.unwrap();
+    assert!(admin.status().await.uncompared_buckets > 0);
+    pass(5).await;
+    assert_eq!(admin.status().await.uncompared_buckets, 0);
+    assert_eq!(damage_and_lack(&nodes[0]).await, (vec![0, 1], false));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// The copy was tried forever, and nothing said why.
+#[tokio::test(start_paused = true)]
+async fn a_second_replica_names_the_damage_that_it_waits_for_until_that_is_given_up() {
+    let mut cluster = Cluster::new();
+    let [first, second] = with_damaged_last_copy(&mut cluster).await;
+    apply::<Replication>(&first.node, "2").await.unwrap();
+    pass(60).await;
+    assert_eq!(damage_and_lack(&first).await, (vec![0, 1], true));
+
+    let bucket = Bucket(u32::try_from(1_800_000_000 / BUCKET_S).unwrap());
+    second.node.stop().await;
+    let disk = &cluster.disks[&VICTIM];
+    disk.remove(&path(&cluster, bucket)).unwrap();
+    let second = cluster.test_node(cluster.restart(VICTIM).await);
+    pass(30).await;
+    let admin = second.node.admin();
+    admin.give_up_lost_blocks(&Author::default()).await.unwrap();
+    pass(90).await;
+    assert_eq!(damage_and_lack(&first).await, (vec![0, 0], false));
+    stop_all([first.node, second.node]).await;
 }

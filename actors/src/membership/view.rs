@@ -106,6 +106,7 @@ fn node_view(local: &LocalView<'_>, id: NodeId, node: &NodeRecord) -> NodeView {
         filling_shards: count(shards.iter().filter(|record| record.joining.contains(&id))),
         needed_copies: count(0..count_needed_from(local.state, id)),
         lost_blocks: 0,
+        damaged_blocks: 0,
         copying: None,
     }
 }

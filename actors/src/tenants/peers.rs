@@ -28,8 +28,8 @@ impl Peers {
             .body
     }
 
-    /// The number of a node's lost blocks with data that no other node has, and the progress of its copies.
-    pub(crate) async fn older_data(&self, node: NodeId) -> Option<(u64, Option<Copying>)> {
+    /// The numbers of a node's lost blocks with data that no other node has and of its damaged ones, and the progress of its copies.
+    pub(crate) async fn older_data(&self, node: NodeId) -> Option<(u64, u64, Option<Copying>)> {
         let request = Request::OlderData(wire::OlderDataRequest {});
         let Answer::OlderData(data) = self.ask(node, request).await? else {
             return None;
@@ -40,7 +40,7 @@ impl Peers {
             percent: u8::try_from(copying.percent).unwrap_or(0),
             seconds_left: copying.seconds_left,
         });
-        Some((data.lost_blocks, copying))
+        Some((data.lost_blocks, data.damaged_blocks, copying))
     }
 
     /// Asks all other nodes at once. Also returns those that did not answer.

@@ -61,6 +61,7 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                 let progress = &self.shared.copy_progress;
                 Answer::OlderData(wire::OlderData {
                     lost_blocks: progress.lost_for_good.load(Ordering::Relaxed),
+                    damaged_blocks: progress.damaged.lock().len() as u64,
                     copying: progress.copying.lock().map(|copying| wire::Copying {
                         is_move: copying.is_move,
                         copied_bytes: copying.copied_bytes,

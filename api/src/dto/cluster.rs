@@ -44,6 +44,9 @@ pub struct ClusterNode {
     /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
     #[serde(default)]
     pub lost_blocks: u64,
+    /// Its blocks with damaged pages that are not mended yet, as far as it has found them; 0 if it has not answered.
+    #[serde(default)]
+    pub damaged_blocks: u64,
     /// The older data that it is fetching from other nodes; absent if there is none, or it has not answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
@@ -209,6 +212,7 @@ impl From<NodeView> for ClusterNode {
             filling_shards: view.filling_shards,
             needed_copies: view.needed_copies,
             lost_blocks: view.lost_blocks,
+            damaged_blocks: view.damaged_blocks,
             copying: view.copying,
         }
     }

@@ -14,6 +14,7 @@ test("lost pieces and a zone that must not fail are named", () =>
     await page.route("**/v1/cluster", async (route) => {
       const cluster = await (await fetch(route.request().url())).json();
       cluster.nodes[1].lostBlocks = 1;
+      cluster.nodes[2].damagedBlocks = 2;
       await route.fulfill({
         json: { ...cluster, lostPieces: 2, criticalZones: [{ zone: "<a>" }] },
       });
@@ -22,6 +23,7 @@ test("lost pieces and a zone that must not fail are named", () =>
     await page.getByRole("heading", { name: "Zone <a> must not fail." }).waitFor();
     await page.getByRole("heading", { name: "2 pieces have been given up" }).waitFor();
     await page.getByRole("heading", { name: "Node 2 has lost 1 block with traces" }).waitFor();
+    await page.getByRole("heading", { name: "Node 3 has 2 blocks with damaged" }).waitFor();
     await page.unrouteAll({ behavior: "wait" });
   }));
 

@@ -88,6 +88,8 @@ pub struct NodeView {
     pub needed_copies: u32,
     /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
     pub lost_blocks: u64,
+    /// Its blocks with damaged pages that are not mended yet, as far as it has found them; 0 if it has not answered.
+    pub damaged_blocks: u64,
     /// The older data that it is fetching from other nodes, if it has answered.
     pub copying: Option<Copying>,
 }

@@ -59,6 +59,8 @@ pub(crate) struct ComparerState {
     checked: CheckedHours,
     counting: Option<Counting>,
     comparing: Option<Comparing>,
+    /// The blocks that a user's request only counts, because they cannot be compared with another node.
+    uncounted: BTreeSet<Bucket>,
     /// A user has requested the comparison.
     is_urgent: bool,
 }
@@ -119,6 +121,7 @@ impl Actor for Comparer {
             compared: BTreeMap::new(),
             counting: None,
             comparing: None,
+            uncounted: BTreeSet::new(),
             is_urgent: false,
         })
     }
@@ -131,8 +134,7 @@ impl Actor for Comparer {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ComparerMessage::CompareNow(reply) => {
-                state.compared.clear();
-                state.is_urgent = true;
+                state.begin_urgently();
                 state.update_gauges();
                 let _ = reply.send(());
             }
@@ -163,6 +165,29 @@ impl Actor for Comparer {
 }
 
 impl ComparerState {
+    /// Makes all blocks due, also those without another holder: only a count finds their damage.
+    fn begin_urgently(&mut self) {
+        self.compared.clear();
+        self.is_urgent = true;
+        let shared = &self.arguments.shared;
+        let blocks = shared.storage.blocks.buckets().unwrap_or_default();
+        let readable = blocks.iter().filter(|block| block.unopenable.is_none());
+        self.uncounted = readable.map(|block| block.bucket).collect();
+        for (bucket, _) in self.comparable() {
+            self.uncounted.remove(&bucket);
+        }
+        // A cached count may be older than the damage.
+        for bucket in shared.copy_progress.damaged.lock().keys() {
+            self.arguments.inventories.request(*bucket);
+        }
+    }
+
+    /// Begins to count one of the blocks that cannot be compared. Returns false if none is left.
+    fn count_next(&mut self) -> bool {
+        let next = self.uncounted.pop_last();
+        next.map(|bucket| self.start_counting(bucket)).is_some()
+    }
+
     /// Runs a step and returns the pause before the next one.
     async fn tick(&mut self) -> Duration {
         let pause = Duration::from_millis(COMPARE_TICK_MS);
@@ -178,7 +203,11 @@ impl ComparerState {
         let shared = &self.arguments.shared;
         let is_copying = !shared.copy_progress.buckets_being_copied.lock().is_empty();
         if is_copying || shared.pressure.disk.is_short() {
-            return pause;
+            return if self.count_next() {
+                Duration::ZERO
+            } else {
+                pause
+            };
         }
         if self.comparing.is_none() {
             let next = self.due(self.comparable()).min_by_key(|(bucket, _)| {
@@ -198,6 +227,9 @@ impl ComparerState {
             });
         }
         let Some(comparing) = self.comparing.take() else {
+            if self.count_next() {
+                return Duration::ZERO;
+            }
             self.is_urgent = false;
             return pause;
         };
@@ -264,7 +296,13 @@ impl ComparerState {
         let comparable = self.comparable();
         let since = comparable.iter().map(|(it, _)| self.checked.since(*it));
         meters::longest_unchecked(since.min().map_or(0, |at| shared.env.now().since(at)));
-        let due = self.due(comparable).count() as u64;
+        let is_counting = self.is_urgent && self.counting.is_some() && self.comparing.is_none();
+        let due = (self.due(comparable).count() + self.uncounted.len()) as u64;
+        let due = due.max(is_counting.into());
+        shared.copy_progress.damaged.lock().retain(|bucket, id| {
+            let block = shared.storage.blocks.block(*bucket);
+            matches!(block, Ok(Some(block)) if block.block_id == *id && block.unopenable.is_none())
+        });
         let differing = self.compared.values().filter(|rest| !rest.is_complete);
         shared
             .copy_progress
@@ -330,6 +368,9 @@ impl ComparerState {
         let inventory = match next {
             Err(error) => {
                 tracing::error!(bucket = bucket.0, %error, "counting the spans of a block failed");
+                if error.is_damage() {
+                    self.note_damage(bucket, counting.version, 1);
+                }
                 Some(Err(format!(
                     "bucket {} cannot be counted: {error}",
                     bucket.0
@@ -354,6 +395,7 @@ impl ComparerState {
             }
             Ok(None) => {
                 meters::spans_counted(counting.inventory.spans_read);
+                self.note_damage(bucket, counting.version, counting.inventory.damaged.len());
                 Some(Ok(Arc::new(counting.inventory)))
             }
         };
@@ -361,6 +403,16 @@ impl ComparerState {
             self.set_inventory(bucket, &inventory);
             let inventories = &self.arguments.inventories;
             inventories.insert(bucket, counting.version, inventory);
+        }
+    }
+
+    /// Publishes whether a block has damaged pages.
+    fn note_damage(&self, bucket: Bucket, version: BlockVersion, pages: usize) {
+        let mut damaged = self.arguments.shared.copy_progress.damaged.lock();
+        if pages == 0 {
+            damaged.remove(&bucket);
+        } else if damaged.insert(bucket, version.block_id).is_none() {
+            tracing::warn!(bucket = bucket.0, pages, "a block has damaged pages");
         }
     }
 
@@ -477,6 +529,10 @@ impl ComparerState {
                 own.damaged.len()
             }
         };
+        if left == 0 && !own.damaged.is_empty() {
+            let damaged = &self.arguments.shared.copy_progress.damaged;
+            damaged.lock().remove(&bucket);
+        }
         comparing.has_fetched |= left < own.damaged.len();
         if comparing.has_fetched && comparing.round < COMPARE_ROUNDS {
             let state = self.arguments.settings.state();

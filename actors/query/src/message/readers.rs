@@ -33,22 +33,22 @@ impl Chunks {
         Ok(Self { reader, rest, next })
     }
 
-    /// The same for a trace, whose reader goes on after a damaged page. It also returns the error of a page that it has left out.
+    /// The same for a trace, whose reader goes on after a damaged page. It also returns whether it has left one out.
     pub(crate) async fn open_past_damage(
         mut reader: Box<dyn TraceReader>,
-    ) -> Result<(Self, Option<PortError>), PortError> {
-        let (mut pieces, mut damage) = ([None, None], None);
+    ) -> Result<(Self, bool), PortError> {
+        let (mut pieces, mut has_skipped) = ([None, None], false);
         for piece in &mut pieces {
             *piece = loop {
                 match reader.next().await {
-                    Err(error) if error.code == CORRUPT_BLOCK => damage = Some(error),
+                    Err(error) if error.code == CORRUPT_BLOCK => has_skipped = true,
                     read => break read?,
                 }
             };
         }
         let [first, next] = pieces;
         let rest = first.unwrap_or_default();
-        Ok((Self { reader, rest, next }, damage))
+        Ok((Self { reader, rest, next }, has_skipped))
     }
 
     pub(crate) async fn next(&mut self) -> Result<TracePiece, PortError> {

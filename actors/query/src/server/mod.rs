@@ -386,13 +386,13 @@ impl QueryServer {
             Err(absence) => return Ok(OpenedTrace::Absent(absence)),
         };
         // The journal may have spans that no other node has, so a damaged page must not withhold them.
-        let (mut chunks, skipped) = Chunks::open_past_damage(found.reader).await?;
+        let (mut chunks, has_skipped) = Chunks::open_past_damage(found.reader).await?;
         let first = chunks.next().await?;
-        if let Some(error) = skipped.as_ref().filter(|_| first.bytes.is_empty()) {
-            let message = format!("{}, so the trace {ONLY_IN_BLOCKS}", error.message);
-            return Err(PortError::new(error.class, CORRUPT_BLOCK, message));
+        if has_skipped && first.bytes.is_empty() {
+            let message = format!("a page of this trace {ONLY_IN_BLOCKS}");
+            return Err(PortError::new(ErrorClass::Corrupt, CORRUPT_BLOCK, message));
         }
-        let skipped = skipped.map(|_| MissingPart {
+        let skipped = has_skipped.then(|| MissingPart {
             shards: vec![shard],
             ..missing_part(self.node, ALL_TIMES, Gap::Damaged)
         });

@@ -215,6 +215,7 @@ pub(crate) const CORRUPT_BLOCK: &str = "corrupt_block";
 pub(crate) fn block_error(error: BlockError) -> PortError {
     let message = error.to_string();
     if error.is_damage() || matches!(error, BlockError::Unopenable { .. }) {
+        let message = message + "; run `spandrel node repair`";
         return PortError::new(ErrorClass::Corrupt, CORRUPT_BLOCK, message);
     }
     PortError::unavailable("disk", message, PRESSURE_RETRY_MS)

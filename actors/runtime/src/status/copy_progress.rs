@@ -1,6 +1,6 @@
 //! Progress of comparing and copying older data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
@@ -16,6 +16,8 @@ pub struct CopyProgress {
     pub differing: AtomicU64,
     /// Lost blocks with data that no other node has.
     pub lost_for_good: AtomicU64,
+    /// The blocks in which a count or a copy has met damage that is not mended yet, with their ids.
+    pub damaged: Mutex<BTreeMap<Bucket, u64>>,
     pub bucket_being_compared: Mutex<Option<Bucket>>,
     /// The buckets that older data is being copied to.
     pub buckets_being_copied: Mutex<BTreeSet<Bucket>>,

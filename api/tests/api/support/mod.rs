@@ -427,6 +427,7 @@ impl Admin for Fake {
             filling_shards: 0,
             needed_copies: 6,
             lost_blocks: 0,
+            damaged_blocks: 0,
             copying: None,
         };
         ClusterView {

@@ -17,6 +17,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
  * @property {number} inSyncShards
  * @property {number} fillingShards
  * @property {number} [lostBlocks]
+ * @property {number} [damagedBlocks]
  */
 
 /**
@@ -49,7 +50,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
 export function findings(cluster) {
   // The other findings would rest on an outdated state, and their commands need a majority.
   if (cluster.lostMajority) return [noMajority(cluster, cluster.lostMajority.since)];
-  const found = [...waiting(cluster), ...lastCopies(cluster), ...down(cluster), ...others(cluster)];
+  const found = [waiting, lastCopies, damagedPages, down, others].flatMap((find) => find(cluster));
   return [...(found.length > 0 ? found : [allIsWell(cluster)]), ...lasting(cluster)];
 }
 
@@ -148,7 +149,7 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
     const text = `${has(lacking.length, "shard")} fewer than ${counted(effectiveReplication, "replica")}.`;
     found.push({ text, advice: "New replicas are joining.", isBad: false });
   }
-  if (lackingCopies > 0 && !nodes.some((node) => node.lostBlocks)) {
+  if (lackingCopies > 0 && !nodes.some((node) => node.lostBlocks || node.damagedBlocks)) {
     const text = "Older data is being copied.";
     const advice = `${has(lackingCopies, "piece")} fewer than ${copies(effectiveReplication)}. No action is needed.`;
     found.push({ text, advice, isBad: false });
@@ -200,6 +201,20 @@ function has(number, noun) {
 /** @param {number} count */
 function copies(count) {
   return count === 1 ? "1 copy" : `${count} copies`;
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Finding[]}
+ */
+function damagedPages({ nodes }) {
+  const affected = nodes.filter(({ damagedBlocks }) => damagedBlocks);
+  return affected.map(({ node, damagedBlocks = 0 }) => ({
+    text: `Node ${node} has ${counted(damagedBlocks, "block")} with damaged pages.`,
+    advice: "Run a repair there. If it fails, it says what else to do:",
+    command: "spandrel node repair",
+    isBad: true,
+  }));
 }
 
 /**

@@ -120,6 +120,9 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
         }
         let lost = Vec::from_iter(view.nodes.iter().filter_map(lost_blocks));
         anyhow::ensure!(lost.is_empty(), "{}", lost.join("\n"));
+        // Copies of a damaged block never end, but this node may still mend its own.
+        let damaged = Vec::from_iter(view.nodes.iter().filter_map(damaged_blocks));
+        anyhow::ensure!(damaged.is_empty() || left.1 > 0, "{}", damaged.join("\n"));
         if left == (0, 0) {
             let differing = status.differing_buckets;
             anyhow::ensure!(
@@ -227,8 +230,12 @@ pub fn render(view: &ClusterResponse) -> String {
             let lost: String = lost
                 .map(|text| "LAST COPY   ".to_owned() + &text + "\n")
                 .collect();
+            let damaged = view.nodes.iter().filter_map(damaged_blocks);
+            let damaged: String = damaged
+                .map(|text| "DAMAGED     ".to_owned() + &text + "\n")
+                .collect();
             let copying: String = view.nodes.iter().filter_map(copying).collect();
-            lacking(view) + &copying + &lost + &lost_data(view) + &zones
+            lacking(view) + &copying + &damaged + &lost + &lost_data(view) + &zones
         }
     };
     table(&head, &rows) + &replicas
@@ -292,6 +299,15 @@ fn lost_blocks(node: &ClusterNode) -> Option<String> {
     ))
 }
 
+/// The damage and its remedies, if a node has pages that it cannot read.
+fn damaged_blocks(node: &ClusterNode) -> Option<String> {
+    (node.damaged_blocks > 0).then(|| format!(
+        "node {} has {} with damaged pages, as its log says, and cannot give copies of them: run `spandrel node repair` with --addr naming that node; if that fails too, stop the node, and put a backup of each file in its place or move the file away",
+        escape(&node.node),
+        counted(node.damaged_blocks, "block", "blocks"),
+    ))
+}
+
 fn lost_data(view: &ClusterResponse) -> String {
     if view.lost_pieces == 0 {
         return String::new();
@@ -351,7 +367,8 @@ fn lacking(view: &ClusterResponse) -> String {
     let wanted = view.effective_replication;
     let count = |state: &str| view.nodes.iter().filter(|it| it.state == state).count();
     let lacks_room = count("full") > 0 && count("up") < wanted as usize;
-    let is_stuck = lacks_room || view.nodes.iter().any(|node| node.lost_blocks > 0);
+    let lacks_source = |node: &ClusterNode| node.lost_blocks + node.damaged_blocks > 0;
+    let is_stuck = lacks_room || view.nodes.iter().any(lacks_source);
     let outlook = if is_stuck {
         ""
     } else {
@@ -435,6 +452,7 @@ mod tests {
             filling_shards: 0,
             needed_copies: 0,
             lost_blocks: 0,
+            damaged_blocks: 0,
             copying: None,
         }
     }
@@ -551,11 +569,16 @@ mod tests {
         view.critical_zones = serde_json::from_str(zones).unwrap();
         view.lost_pieces = 3;
         view.nodes[1].lost_blocks = 1;
+        view.nodes[0].damaged_blocks = 2;
         let shown = render(&view);
         let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
         assert!(shown.contains(zone), "{shown}");
         assert!(shown.contains("3 pieces were given up"), "{shown}");
         assert!(shown.contains("node 2 has lost 1 block "), "{shown}");
+        assert!(
+            shown.contains("node 1 has 2 blocks with damaged"),
+            "{shown}"
+        );
     }
 
     #[test]
