@@ -177,6 +177,8 @@ test("times are shown and typed in the reader's zone, and addresses stay in UTC"
       await page.locator("#period-to").fill("2026-01-02T03:00:05");
       await page.getByRole("button", { name: "Show", exact: true }).click();
       await page.waitForURL(/from=2026-01-01T20:00:05.000Z&to=2026-01-01T21:30:05.000Z/);
+      // The page is faint while it loads.
+      await page.waitForFunction(() => !document.querySelector(".waiting"));
       await page.setViewportSize(PHONE);
       assert.deepEqual(await violations(page), []);
     },
