@@ -5,7 +5,6 @@ mod cluster;
 mod cold;
 mod copied_meanwhile;
 mod cost;
-mod damaged_block;
 mod drops;
 mod generated;
 mod indexed_keys;

@@ -1,6 +1,7 @@
 //! `spandrel node`.
 
 pub mod join;
+mod member_table;
 pub mod members;
 pub mod recover;
 pub mod start;
@@ -75,7 +76,7 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
         if args.json {
             print_json(&serde_json::json!({"cluster": cluster, "node": status}))?;
         } else {
-            let shown = members::render(&cluster);
+            let shown = member_table::render(&cluster);
             crate::output::print(&format!("{shown}\n{}", render(&status)))?;
         }
         if !watch {

@@ -1,5 +1,7 @@
 //! Nodes that come and go keep no surplus on their disks.
 
+mod damaged_block;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -8,8 +8,8 @@ use spandrel_runtime::Clock;
 use spandrel_storage::block::{BlockOptions, BlockStore};
 use spandrel_storage::disk::SimulatedDisk;
 
-use super::cluster::support::members::{Cluster, stop_all};
-use super::cluster::support::{Sent, pass, span, trace_id};
+use crate::query_test::cluster::support::members::{Cluster, stop_all};
+use crate::query_test::cluster::support::{Sent, pass, span, trace_id};
 
 fn both_spans() -> [Sent; 2] {
     [span(1, 1, 0), span(1, 2, 1)]
