@@ -18,7 +18,7 @@ use spandrel_raft::state::{HolderKey, NodeState};
 use spandrel_runtime::wire::copy_answer::Answer;
 use spandrel_runtime::wire::{CopyAnswer, CopyPiece, CopyRefusal, CopyRequest, NamedTraces};
 use spandrel_runtime::{AssemblerMessage, Shared, Site, Stage};
-use spandrel_storage::block::{BlockError, BlockExport, PagePlace};
+use spandrel_storage::block::{BlockExport, PagePlace};
 use spandrel_storage::page::{FragmentHead, PageVersion};
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -322,8 +322,11 @@ fn export(shared: &Shared, selection: &PartSelection) -> Result<Part, String> {
     };
     if let Err(error) = &exported
         && error.is_damage()
+        && let Ok(Some(block)) = blocks.block(bucket)
     {
-        note_damage(shared, bucket, error);
+        // The other node tries again forever, so the operator has to be told.
+        let progress = &shared.copy_progress;
+        progress.note_damage(bucket, block.block_id, error);
     }
     let mut exported = exported.map_err(|error| error.to_string())?;
     let write = exported
@@ -338,16 +341,6 @@ fn export(shared: &Shared, selection: &PartSelection) -> Result<Part, String> {
         place: exported,
         _credit: Arc::new(credit),
     })
-}
-
-/// Makes it known that a block cannot be copied, because the other node would try it again forever.
-fn note_damage(shared: &Shared, bucket: Bucket, error: &BlockError) {
-    if let Ok(Some(block)) = shared.storage.blocks.block(bucket) {
-        let damaged = &shared.copy_progress.damaged;
-        if damaged.lock().insert(bucket, block.block_id).is_none() {
-            tracing::error!(bucket = bucket.0, %error, "a damaged block cannot be copied");
-        }
-    }
 }
 
 /// The piece of a part that starts at `offset`.

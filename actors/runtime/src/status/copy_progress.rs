@@ -1,6 +1,7 @@
 //! Progress of comparing and copying older data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
@@ -33,5 +34,12 @@ impl CopyProgress {
 
     pub fn is_being_copied(&self, bucket: Bucket) -> bool {
         self.buckets_being_copied.lock().contains(&bucket)
+    }
+
+    /// Publishes that a block has damaged pages, and logs the problem the first time.
+    pub fn note_damage(&self, bucket: Bucket, block_id: u64, problem: &dyn Display) {
+        if self.damaged.lock().insert(bucket, block_id).is_none() {
+            tracing::error!(bucket = bucket.0, %problem, "a block has damaged pages");
+        }
     }
 }

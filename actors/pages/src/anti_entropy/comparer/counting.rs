@@ -90,11 +90,17 @@ impl ComparerState {
         };
         let is_same = matches!(block, Ok(Some(block)) if block.version() == counting.version);
         let is_large = counting.inventory.tallies.len() > MAX_INVENTORY_SLICES;
+        let (progress, block_id) = (&shared.copy_progress, counting.version.block_id);
+        let damaged_pages = counting.inventory.damaged.len();
+        if is_same && damaged_pages > 0 {
+            let problem = format_args!("at least {damaged_pages} cannot be read");
+            progress.note_damage(bucket, block_id, &problem);
+        }
         let inventory = match next {
             Err(error) => {
                 tracing::error!(bucket = bucket.0, %error, "counting the spans of a block failed");
                 if error.is_damage() {
-                    self.note_damage(bucket, counting.version, 1);
+                    progress.note_damage(bucket, block_id, &error);
                 }
                 Some(Err(format!(
                     "bucket {} cannot be counted: {error}",
@@ -120,7 +126,9 @@ impl ComparerState {
             }
             Ok(None) => {
                 meters::spans_counted(counting.inventory.spans_read);
-                self.note_damage(bucket, counting.version, counting.inventory.damaged.len());
+                if damaged_pages == 0 {
+                    progress.damaged.lock().remove(&bucket);
+                }
                 Some(Ok(Arc::new(counting.inventory)))
             }
         };
@@ -128,16 +136,6 @@ impl ComparerState {
             self.set_inventory(bucket, &inventory);
             let inventories = &self.arguments.inventories;
             inventories.insert(bucket, counting.version, inventory);
-        }
-    }
-
-    /// Publishes whether a block has damaged pages.
-    fn note_damage(&self, bucket: Bucket, version: BlockVersion, pages: usize) {
-        let mut damaged = self.arguments.shared.copy_progress.damaged.lock();
-        if pages == 0 {
-            damaged.remove(&bucket);
-        } else if damaged.insert(bucket, version.block_id).is_none() {
-            tracing::warn!(bucket = bucket.0, pages, "a block has damaged pages");
         }
     }
 }
