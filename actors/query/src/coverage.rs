@@ -300,6 +300,18 @@ pub(crate) fn missing_part(
     }
 }
 
+/// A missing part of a trace in this shard.
+pub(crate) fn missing_in(
+    shard: ShardId,
+    node: NodeId,
+    reason: impl std::fmt::Display,
+) -> MissingPart {
+    MissingPart {
+        shards: vec![shard],
+        ..missing_part(node, ALL_TIMES, reason)
+    }
+}
+
 /// Whether two ranges have a time in common.
 pub(crate) fn overlap(a: &Starts, b: &Starts) -> bool {
     a.start() <= b.end() && b.start() <= a.end()

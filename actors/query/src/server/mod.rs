@@ -18,7 +18,7 @@ use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Lsn, NodeId, TenantId, TraceId};
-use spandrel_model::search::{MissingPart, SearchRequest};
+use spandrel_model::search::SearchRequest;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::coordinator::{not_member, read_in_sync};
-use crate::coverage::{ALL_TIMES, Gap, Part, missing_part};
+use crate::coverage::{Gap, Part, missing_in};
 use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
 use crate::kinds::search::continued::{Continuing, encode_continued};
@@ -392,10 +392,7 @@ impl QueryServer {
             let message = format!("a page of this trace {ONLY_IN_BLOCKS}");
             return Err(PortError::new(ErrorClass::Corrupt, CORRUPT_BLOCK, message));
         }
-        let skipped = has_skipped.then(|| MissingPart {
-            shards: vec![shard],
-            ..missing_part(self.node, ALL_TIMES, Gap::Damaged)
-        });
+        let skipped = has_skipped.then(|| missing_in(shard, self.node, Gap::Damaged));
         let reader = if first.last {
             0
         } else {

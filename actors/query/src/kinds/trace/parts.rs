@@ -12,7 +12,7 @@ use spandrel_model::verdict::CERTAIN;
 
 use super::Marks;
 use crate::coordinator::{Coordinator, Holders, Reply, Scattered};
-use crate::coverage::{ALL_TIMES, missing_part};
+use crate::coverage::missing_in;
 use crate::limits::HOLDERS_RETRY_MS;
 use crate::store::{FirstKeep, FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart};
 
@@ -41,13 +41,6 @@ pub(crate) struct Answers {
     shared_gap: Option<String>,
     is_unreached: bool,
     failure: Option<PortError>,
-}
-
-fn missing_in(shard: ShardId, node: NodeId, reason: &str) -> MissingPart {
-    MissingPart {
-        shards: vec![shard],
-        ..missing_part(node, ALL_TIMES, reason)
-    }
 }
 
 impl Answers {
