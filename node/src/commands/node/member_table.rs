@@ -46,14 +46,14 @@ pub(super) fn render(view: &ClusterResponse) -> String {
         Some(lost) => without_majority(view, lost),
         None => {
             let zones: String = view.critical_zones.iter().map(critical_zone).collect();
-            let lost = view.nodes.iter().filter_map(lost_blocks);
-            let lost: String = lost
-                .map(|text| "LAST COPY   ".to_owned() + &text + "\n")
-                .collect();
-            let damaged = view.nodes.iter().filter_map(damaged_blocks);
-            let damaged: String = damaged
-                .map(|text| "DAMAGED     ".to_owned() + &text + "\n")
-                .collect();
+            let lines = |label: &str, text: fn(&ClusterNode) -> Option<String>| -> String {
+                let texts = view.nodes.iter().filter_map(text);
+                texts
+                    .map(|text| format!("{label:12}") + &text + "\n")
+                    .collect()
+            };
+            let lost = lines("LAST COPY", lost_blocks);
+            let damaged = lines("DAMAGED", damaged_blocks);
             let copying: String = view.nodes.iter().filter_map(copying).collect();
             lacking(view) + &copying + &damaged + &lost + &lost_data(view) + &zones
         }
@@ -148,7 +148,7 @@ pub(super) fn or_zones(view: &ClusterResponse) -> &'static str {
     }
 }
 
-/// What a node knows while no majority confirms its view. It cannot know that the shards have their replicas.
+/// The lines of a node whose view no majority confirms. It cannot know that the shards have their replicas.
 pub(super) fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
     let asked = escape(&view.asked);
     let cause = match lost.since {
@@ -247,4 +247,166 @@ fn lacking(view: &ClusterResponse) -> String {
         out += "WAITING     no shard takes spans, because these need two running nodes: start another, or give it up with `spandrel node remove ID`\n";
     }
     out + &older
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use spandrel_api::dto::LackingShard;
+
+    use super::*;
+
+    pub(crate) fn node(node: u64, role: &str) -> ClusterNode {
+        ClusterNode {
+            node: node.to_string(),
+            state: "up".to_owned(),
+            role: role.to_owned(),
+            zone: "a".to_owned(),
+            link_address: format!("10.0.0.{node}:7200"),
+            http_address: String::new(),
+            grpc_address: String::new(),
+            version: (node == 1).then(|| "0.1.0".to_owned()),
+            boot: 2,
+            silent_ms: (node != 1).then_some(40),
+            primary_shards: 3,
+            in_sync_shards: 4,
+            filling_shards: 0,
+            needed_copies: 0,
+            lost_blocks: 0,
+            damaged_blocks: 0,
+            copying: None,
+        }
+    }
+
+    pub(crate) fn view() -> ClusterResponse {
+        ClusterResponse {
+            cluster: "ab".to_owned(),
+            asked: "1".to_owned(),
+            leader: Some("2".to_owned()),
+            epoch: 9,
+            shards: 64,
+            replication: 3,
+            effective_replication: 2,
+            nodes: vec![node(1, "voter"), node(2, "leader")],
+            lacking: Vec::new(),
+            lacking_copies: 0,
+            lost_pieces: 0,
+            critical_zones: Vec::new(),
+            lost_majority: None,
+        }
+    }
+
+    #[test]
+    fn table_of_a_healthy_cluster() {
+        let shown = render(&view());
+        let lines: Vec<&str> = shown.lines().collect();
+        assert_eq!(lines.len(), 4, "{shown}");
+        assert!(
+            lines[1].contains("here") && lines[1].contains("0.1.0"),
+            "{shown}"
+        );
+        assert!(
+            lines[2].contains("leader") && lines[2].contains("40 ms ago"),
+            "{shown}"
+        );
+        assert!(lines[2].contains('?'), "{shown}");
+        assert_eq!(lines[3], "replicas    all 64 shards have 2");
+    }
+
+    #[test]
+    fn copies_show_their_progress_and_the_time_left() {
+        let mut view = view();
+        let copying = |is_move, seconds| {
+            let text = format!(
+                r#"{{"isMove": {is_move}, "copiedBytes": 3145728, "percent": 40, "secondsLeft": {seconds}}}"#
+            );
+            serde_json::from_str(&text).unwrap()
+        };
+        view.nodes[0].copying = copying(false, 10_000);
+        view.nodes[1].copying = copying(true, 150);
+        let shown = render(&view);
+        let lines = [
+            "COPYING     node 1 makes the copies that older data lacks: 40 %, 3.0 MiB so far, about 3 hours left",
+            "MOVING      node 2 takes hours from fuller disks: 40 %, 3.0 MiB so far, about 2 minutes left",
+        ];
+        assert_eq!(Vec::from_iter(shown.lines().skip(4)), lines);
+    }
+
+    /// The line that the manual calls safe was printed from a state that nobody kept up to date.
+    #[test]
+    fn without_a_majority_nothing_is_called_safe() {
+        let mut view = view();
+        view.lost_majority = serde_json::from_str(r#"{"since": "2026-03-01T10:00:00Z"}"#).unwrap();
+        let shown = render(&view);
+        let told = "node 1 has heard from no majority of the voters since 2026-03-01T10:00:00Z";
+        assert!(shown.contains(told), "{shown}");
+        assert!(shown.contains("do not stop another node"), "{shown}");
+        assert!(!shown.contains("all 64 shards"), "{shown}");
+    }
+
+    #[test]
+    fn one_replica_gets_a_warning_below_the_line_that_scripts_wait_for() {
+        let mut view = view();
+        (view.replication, view.effective_replication) = (1, 1);
+        let shown = render(&view);
+        assert!(shown.contains("shards have 1\nONLY COPY"), "{shown}");
+        assert!(shown.contains("replication set 2"), "{shown}");
+    }
+
+    #[test]
+    fn lacking_shards_are_listed_up_to_a_limit() {
+        let mut view = view();
+        view.lacking = (0..40)
+            .map(|shard| LackingShard {
+                shard,
+                copies: u32::from(shard != 7),
+            })
+            .collect();
+        let shown = render(&view);
+        assert!(shown.contains("WAITING     1 shard takes"), "{shown}");
+        assert!(
+            shown.contains("UNDER-REPLICATED  39 shards have fewer than 2 in-sync replicas"),
+            "{shown}"
+        );
+        assert!(shown.contains("and 23 more"), "{shown}");
+    }
+
+    #[test]
+    fn full_disks_are_named_as_the_reason_for_too_few_replicas() {
+        let mut view = view();
+        view.lacking = serde_json::from_str(r#"[{"shard": 0, "copies": 1}]"#).unwrap();
+        view.lacking_copies = 2;
+        assert!(render(&view).contains("they are being made"));
+        view.nodes[0].state = "full".to_owned();
+        let shown = render(&view);
+        assert!(shown.contains("too few nodes have room"), "{shown}");
+        assert!(!shown.contains("they are being made"), "{shown}");
+    }
+
+    #[test]
+    fn critical_zones_and_lost_data_are_named() {
+        let mut view = view();
+        let zones = r#"[{"zone": "a", "neededForMajority": true, "shards": 0, "pieces": 2}]"#;
+        view.critical_zones = serde_json::from_str(zones).unwrap();
+        view.lost_pieces = 3;
+        view.nodes[1].lost_blocks = 1;
+        view.nodes[0].damaged_blocks = 2;
+        let shown = render(&view);
+        let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
+        assert!(shown.contains(zone), "{shown}");
+        assert!(shown.contains("3 pieces were given up"), "{shown}");
+        assert!(shown.contains("node 2 has lost 1 block "), "{shown}");
+        assert!(
+            shown.contains("node 1 has 2 blocks with damaged"),
+            "{shown}"
+        );
+    }
+
+    #[test]
+    fn the_last_running_node_of_two_says_that_exports_wait() {
+        let mut view = view();
+        view.lacking = serde_json::from_str(r#"[{"shard": 0, "copies": 1}]"#).unwrap();
+        assert!(!render(&view).contains("WAITING"));
+        view.nodes[0].state = "down".to_owned();
+        assert!(render(&view).contains("no shard takes spans"));
+    }
 }
