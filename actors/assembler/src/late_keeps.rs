@@ -162,10 +162,10 @@ impl LateKeeps {
             .min()
     }
 
-    /// Removes the keeps from before a time for which a primary has waited. A replay brings them back, however old they are.
-    pub(crate) fn forget_pending(&mut self, before: UnixNanos) {
+    /// Removes the keeps from before a time. A replay brings them back, however old they are.
+    pub(crate) fn forget(&mut self, before: UnixNanos) {
         self.notes
-            .retain(|_, late| !late.need.is_pending || late.record.decided_at >= before);
+            .retain(|_, late| late.record.decided_at >= before);
     }
 
     /// A new primary copies the spans of these traces to all replicas. Its predecessor may have waited for a node to tell
@@ -303,6 +303,17 @@ mod tests {
             assert_eq!(notes.newest_pending(&keep.tenant), Some(keep.decided_at));
             assert_eq!(resumed(&mut notes, keep.decided_at), (0, 1));
         }
+    }
+
+    #[test]
+    fn a_keep_that_is_replayed_after_the_window_is_not_recalled() {
+        let (keep, mut notes) = (keep(Trigger::LateSpan), LateKeeps::default());
+        let restarted_at = keep.decided_at.plus(9_000 * SECOND);
+        notes.add(&keep, keep.input_lsn, restarted_at);
+        notes.forget(keep.decided_at);
+        assert_eq!(resumed(&mut notes, restarted_at), (1, 0));
+        notes.forget(keep.decided_at.plus(SECOND));
+        assert_eq!(resumed(&mut notes, restarted_at), (0, 0));
     }
 
     #[test]

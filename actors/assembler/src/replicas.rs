@@ -151,13 +151,14 @@ impl ShardState {
         self.late_keeps.given_up()
     }
 
-    /// Stops waiting for the spans of keeps from before the recovery window, which no journal has any more.
-    pub fn forget_pending_keeps(&mut self, window_start: UnixNanos, effects: &mut Effects) {
+    /// Recalls no keep from before the recovery window. No journal has its dropped spans any more, and the kept ones would be
+    /// stored again in an hour that expires later.
+    pub fn forget_old_keeps(&mut self, window_start: UnixNanos, effects: &mut Effects) {
         // A replay asks again for the recalls of its keeps.
         effects
             .recall
             .retain(|wanted| wanted.0.decided_at >= window_start);
-        self.late_keeps.forget_pending(window_start);
+        self.late_keeps.forget(window_start);
     }
 
     /// This node becomes the primary. It continues what the previous primary may not have finished: keeps that no later

@@ -369,7 +369,7 @@ impl AssemblerState {
         }
         if role == ShardRole::Primary && self.role != role {
             self.state
-                .forget_pending_keeps(self.shared.window_start(), &mut self.effects);
+                .forget_old_keeps(self.shared.window_start(), &mut self.effects);
             self.state.begin_deciding(step, &mut self.effects);
         }
         self.lost_at = None;
