@@ -11,6 +11,7 @@ use spandrel_model::verdict::{Verdict, VerdictRecord};
 use super::continued::{Check, MissedDrop};
 use super::counting::Calls;
 use super::flows::FlowFacts;
+use super::paging::Receipts;
 
 /// Number of rows up to which duplicates are found by comparing all rows; a larger entry has a hash table.
 const LINEAR_ROWS: usize = 24;
@@ -131,6 +132,8 @@ pub(crate) struct Entry {
     pub(crate) opened_at: UnixNanos,
     pub(crate) last_at: UnixNanos,
     pub(crate) bucket: Bucket,
+    /// Set if not all records came within `bucket` after its first minute, or if some repeat spans.
+    pub(crate) receipts: Option<Box<Receipts>>,
     pub(crate) start: UnixNanos,
     pub(crate) end: UnixNanos,
     pub(crate) bits: LeafBits,
@@ -201,6 +204,7 @@ impl Entry {
             opened_at: now,
             last_at: now,
             bucket,
+            receipts: None,
             start: UnixNanos(u64::MAX),
             end: UnixNanos(0),
             bits: 0,
@@ -466,7 +470,8 @@ impl Entry {
             0
         };
         let contexts = self.contexts.as_ref().map_or(0, |it| it.memory_bytes());
-        let parts = rows + table + symbols + keys + contexts + references + phase;
+        let receipts = self.receipts.as_ref().map_or(0, |it| it.memory_bytes());
+        let parts = rows + table + symbols + keys + contexts + receipts + references + phase;
         ENTRY_BASE_BYTES + parts as u64 + self.calls.memory_bytes()
     }
 }

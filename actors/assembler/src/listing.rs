@@ -129,11 +129,10 @@ impl ShardState {
     }
 }
 
-/// The bucket of the block that gets the spans of an entry, and the probability with which it was kept.
+/// The bucket of the block that gets the next spans of an entry, and the probability with which it was kept.
 pub(crate) fn bucket_and_probability(entry: &Entry) -> (Bucket, u64) {
     match &entry.phase {
-        Phase::Kept(kept) if kept.stored => (entry.bucket, kept.record.probability),
-        Phase::Kept(kept) => (kept.record.bucket, kept.record.probability),
+        Phase::Kept(kept) => (entry.next_part(kept).hour, kept.record.probability),
         _ => (entry.bucket, CERTAIN),
     }
 }

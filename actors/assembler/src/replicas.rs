@@ -215,18 +215,25 @@ impl ShardState {
     #[must_use]
     pub fn waits_for_page(&self, bucket: Bucket, term: Term) -> bool {
         self.slots.iter().flatten().any(|entry| {
-            let (of, first) = match &entry.phase {
-                Phase::Kept(kept) if kept.stored => (entry.bucket, kept.at),
-                Phase::Kept(kept) => (kept.record.bucket, kept.at),
-                Phase::Deciding(deciding) => (deciding.record.bucket, self.applied),
-                Phase::Unconfirmed(_) => (entry.bucket, self.applied),
+            let goes_there = |keep| entry.hours(keep).any(|hour| hour == Some(bucket));
+            let (waits, first) = match &entry.phase {
+                Phase::Kept(kept) => {
+                    let is_next = entry.next_part(kept).hour == bucket;
+                    (is_next || goes_there(&kept.record), kept.at)
+                }
+                Phase::Deciding(own) => {
+                    let is_next = own.record.bucket == bucket;
+                    (is_next || goes_there(&own.record), self.applied)
+                }
+                // Until the journal has answered, its records may go to any hour near their receipt.
+                Phase::Unconfirmed(_) => (bucket.0.abs_diff(entry.bucket.0) <= 1, self.applied),
                 Phase::Open | Phase::LateDropped(_) => return false,
             };
             let first = entry
                 .references
                 .first()
                 .map_or(first, |lsn| first.min(*lsn));
-            of == bucket && first.term() <= term
+            waits && first.term() <= term
         })
     }
 

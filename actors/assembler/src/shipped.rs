@@ -97,7 +97,7 @@ impl ShardState {
         let Phase::Kept(kept) = &entry.phase else {
             return Err(Differs::NotKept);
         };
-        if kept.paging || kept.stored || entry.partial {
+        if kept.paging || kept.stored || !entry.is_paged_whole(kept) {
             return Err(Differs::Paged);
         }
         if kept.at > self.committed {

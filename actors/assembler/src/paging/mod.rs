@@ -1,5 +1,6 @@
 //! Hands kept traces to the pager, and removes them when their pages are durable.
 
+mod hours;
 mod marks;
 
 use std::cmp::Reverse;
@@ -14,6 +15,7 @@ use super::state::ShardState;
 use crate::continued::Check;
 use crate::limits::ASSUMED_SPAN_BYTES;
 
+pub(crate) use hours::{Receipt, Receipts};
 pub(crate) use marks::PagingMarks;
 
 /// A kept trace for the pager.
@@ -38,6 +40,8 @@ pub struct KeptTrace {
     pub has_earlier: bool,
     /// No lookup has told whether there are such spans: none was needed, or the page could not wait for it.
     pub is_unchecked: bool,
+    /// Later records of the trace wait for the block of another hour.
+    pub has_rest: bool,
 }
 
 /// A trace with a durable fragment in a block.
@@ -136,7 +140,7 @@ impl ShardState {
             .collect()
     }
 
-    /// Hands over a kept trace, as a fragment that contains the records up to `fragment`.
+    /// Hands over a kept trace, as a fragment that contains the records up to `fragment`, or those of the first hour.
     pub(super) fn take_kept(
         &mut self,
         slot: u32,
@@ -147,7 +151,12 @@ impl ShardState {
         let Phase::Kept(kept) = &entry.phase else {
             return None;
         };
-        let summary = (!entry.partial).then(|| {
+        let part = entry.next_part(kept);
+        let fragment = part.until.unwrap_or(fragment);
+        let references = entry.references.iter().copied();
+        // A replica that has joined may learn of a keep only after its late spans.
+        let stored = kept.stored || part.hour != kept.record.bucket;
+        let summary = entry.is_paged_whole(kept).then(|| {
             let name = policy_name(&kept.record);
             self.summary(entry, fragment, &kept.record, name)
         });
@@ -155,17 +164,14 @@ impl ShardState {
             tenant: self.tenants[entry.tenant as usize].clone(),
             trace_id: entry.trace_id,
             fragment,
-            references: entry.references.to_vec(),
+            references: references.take_while(|lsn| *lsn <= fragment).collect(),
             bytes: paging_bytes(entry),
-            bucket: if kept.stored {
-                entry.bucket
-            } else {
-                kept.record.bucket
-            },
+            bucket: part.hour,
             record: kept.record.clone(),
             summary,
-            stored: kept.stored,
-            has_earlier: kept.stored || entry.check == Check::Found,
+            stored,
+            has_rest: part.until.is_some(),
+            has_earlier: stored || entry.check == Check::Found,
             is_unchecked: !entry.check.has_result(),
         };
         if let Some(Phase::Kept(kept)) = self.slots[slot as usize]
@@ -264,7 +270,7 @@ impl ShardState {
 /// Whether this node builds the page even if another node leads the shard. Late spans are merged with the fragments
 /// that each node has of the trace, so their pages are never shipped.
 fn is_built_locally(entry: &Entry, kept: &Kept) -> bool {
-    kept.build_locally || kept.stored || entry.partial
+    kept.build_locally || kept.stored || !entry.is_paged_whole(kept)
 }
 
 /// The bytes of the spans that a page takes. The entry of a trace that was dropped first has not seen the earlier ones.

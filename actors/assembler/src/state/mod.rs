@@ -18,7 +18,7 @@ use super::counting::{Arrival, Counting, Ending};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
-use super::paging::PagingMarks;
+use super::paging::{PagingMarks, Receipt};
 use super::reopened::Reopened;
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
@@ -405,6 +405,8 @@ impl ShardState {
         let tenant_number = self.tenant_number(&batch.tenant);
         let seed = self.options.router.tenant_seed(&batch.tenant);
         let older = (arrival == Arrival::Own).then(|| older_traces(batch, rows, step));
+        let hour_nanos = self.options.bucket_nanos;
+        let receipt = (!repeated).then(|| Receipt::at(batch.received_at, hour_nanos));
         let mut rest = rows;
         while let Some(&first) = rest.first() {
             let Some(trace_id) = batch.spans.get(first as usize).map(|span| span.trace_id) else {
@@ -441,11 +443,7 @@ impl ShardState {
                     slot
                 }
             };
-            if repeated {
-                self.add_repeated_reference(slot, lsn);
-            } else if let Some(entry) = self.slots[slot as usize].as_mut() {
-                entry.repeated_only = false;
-            }
+            self.note_record(slot, lsn, receipt);
             let may_be_older = older
                 .as_ref()
                 .is_some_and(|older| older.contains(&trace_id));
@@ -459,11 +457,15 @@ impl ShardState {
         applied
     }
 
-    /// Adds a record that repeats spans of an entry, so that verdicts refer to records that every replica has.
-    fn add_repeated_reference(&mut self, slot: u32, lsn: Lsn) {
+    /// A record without a receipt repeats spans. It becomes a reference, so that verdicts name records that every replica has.
+    fn note_record(&mut self, slot: u32, lsn: Lsn, receipt: Option<Receipt>) {
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             let before = entry.memory_bytes();
-            entry.add_reference(lsn);
+            entry.note_receipt(lsn, receipt);
+            match receipt {
+                Some(_) => entry.repeated_only = false,
+                None => entry.add_reference(lsn),
+            }
             self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         }
     }

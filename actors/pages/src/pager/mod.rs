@@ -218,6 +218,7 @@ impl PagerState {
         if kept.is_empty() {
             return Ok(false);
         }
+        let more = more || kept.iter().any(|(_, trace)| trace.has_rest);
         let mut keys: BTreeMap<ShardId, Vec<PagedTrace>> = BTreeMap::new();
         for (shard, trace) in &kept {
             keys.entry(*shard).or_default().push(trace.paged());

@@ -135,8 +135,8 @@ impl QueryPort {
     }
 
     /// The time from which on `first_bucket` finds the newest summary of each trace that a filter admits. The span that
-    /// ends in the range is stored in the bucket of its arrival, unless the trace was not kept yet: then it goes with the
-    /// first span, which may have waited for a decision and through the recovery window.
+    /// ends in the range is stored in the bucket of its arrival, unless the trace was not kept yet, or only just: then it
+    /// goes with the first span, which may have waited for a decision and through the recovery window.
     pub(crate) fn first_arrival(&self, filter: &SearchFilter) -> UnixNanos {
         let wait = (MAX_DECISION_MS * UnixNanos::PER_MILLI)
             .saturating_add(self.shared.storage.recovery_window_nanos);

@@ -104,7 +104,7 @@ impl<'a> Window<'a> {
 /// copied from other nodes cover only what those nodes had. Also `None` if the block is damaged there: the trace is
 /// then written again from the journal.
 ///
-/// A trace is written to the bucket of its verdict, and late spans to that of their arrival. So older blocks are not asked,
+/// A trace is written to the bucket of its verdict, and late spans to that or a later one. So older blocks are not asked,
 /// except one, for the clock of a later primary.
 ///
 /// # Errors
