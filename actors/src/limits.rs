@@ -202,9 +202,6 @@ pub const COUNTS_CHECK_MS: u64 = 1_000;
 pub const COUNTS_CALL_MS: u64 = 2_000;
 /// Milliseconds for which a flush or a stop waits for the assemblers, and a stop for the last save.
 pub const COUNTS_BARRIER_MS: u64 = 5_000;
-/// Milliseconds by which the gap of a crash begins before the last save. A span may wait so long for its commit, or for
-/// the earlier spans of its trace, before it is counted.
-pub const COUNTING_DELAY_MS: u64 = 15_000;
 /// Bytes of records in one message: half of what the links carry.
 pub const COUNTS_PART_BYTES: usize = 512 << 10;
 /// Such messages from one member before the next member gets a turn.

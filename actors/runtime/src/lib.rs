@@ -33,7 +33,7 @@ pub use admission::pressure::Pressure;
 pub use admission::scans::{ScanPermit, Scans};
 pub use cold::store::Store;
 pub use cold::{Archives, ColdSettings, ReadPieces};
-pub use counts::{Counts, Losses, OwnRecord, SilentBacklogs, backlog_in};
+pub use counts::{Counts, Losses, OwnRecord, SilentBacklogs, backlog_in, first_unsaved};
 pub use env::buggify::{Buggify, Site};
 pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 pub use env::memory_store::{MemoryStore, MemoryStores};

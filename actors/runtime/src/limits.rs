@@ -188,6 +188,9 @@ pub const MAX_COUNTS_MEMORY_BYTES: u64 = 16 << 20;
 pub const COUNTS_CREDIT_SHARE: u64 = 8;
 /// Milliseconds without a copy of a node's counts after which receipts name it: three rounds.
 pub const COUNTS_SILENT_MS: u64 = 15_000;
+/// Milliseconds by which a gap begins before the last save. A span may wait so long for its commit, or for the earlier
+/// spans of its trace, before it is counted.
+pub const COUNTING_DELAY_MS: u64 = 15_000;
 /// Milliseconds after a range in which lost counts may belong to it. Spans that arrive even later are a backlog, whose times
 /// are looked up.
 pub const COUNTS_GAP_REACH_MS: u64 = 3_600_000;

@@ -7,14 +7,12 @@ use metrics::{counter, gauge};
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::services::{Counted, Minute, Propagation, PropagationCheck, Subject};
-use spandrel_runtime::{Shared, Stage, backlog_in};
+use spandrel_runtime::{Shared, Stage, backlog_in, first_unsaved};
 use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
 
 use super::CountsNode;
-use crate::limits::{
-    CLOCK_RECORD_NANOS, COUNTING_DELAY_MS, COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS,
-};
+use crate::limits::{CLOCK_RECORD_NANOS, COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
 
 /// The state between two saves.
 #[derive(Clone, Copy)]
@@ -87,10 +85,7 @@ impl CountsNode {
         });
         for (node, since) in silent {
             let journal = Arc::clone(&self.shared.storage.journal);
-            let period = (
-                since.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI),
-                self.shared.env.now(),
-            );
+            let period = (first_unsaved(since), self.shared.env.now());
             let backlog = self
                 .shared
                 .block(Stage::Count, move || backlog_in(&journal, period));
@@ -192,8 +187,7 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
                 // The process before has ended soon after its last record of the time, whatever year the clock shows now.
                 let recorded = from.max(shared.env.expiry_time());
                 let to = to.min(recorded.plus(2 * CLOCK_RECORD_NANOS));
-                let from = from.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI);
-                let crash = gap(shared.node, from, to, GapCause::Crashed);
+                let crash = gap(shared.node, first_unsaved(from), to, GapCause::Crashed);
                 counts.losses.note(crash);
                 note_backlog(shared, crash);
             }

@@ -34,3 +34,25 @@ async fn the_gap_of_a_crash_reaches_back_to_spans_that_have_long_been_in_flight(
     assert!(gaps.iter().any(|gap| gap.from <= sent_at), "{gaps:?}");
     stop_all([first.node, second.node, third]).await;
 }
+
+/// Spans can wait for the earlier ones of their traces while their node saves its counts.
+#[tokio::test(start_paused = true)]
+async fn the_gap_of_a_lost_node_begins_before_its_last_save() {
+    let cluster = cluster();
+    let [first, second, third] = three(&cluster).await;
+    let sent_at = cluster.clock.now();
+    send(&first, 1..=30).await;
+    pass(SHARED_S).await;
+    let is_named = async || {
+        pass(SILENT_S).await;
+        let gaps = gaps_beside(&first, 30).await;
+        assert_eq!(nodes_of(&gaps), [3]);
+        assert!(gaps[0].from <= sent_at, "{gaps:?}");
+    };
+    crash(&cluster, 3, third).await;
+    is_named().await;
+    let admin = first.node.admin();
+    admin.remove_node(NodeId(3), true).await.unwrap();
+    is_named().await;
+    stop_all([first.node, second.node]).await;
+}

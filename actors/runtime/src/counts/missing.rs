@@ -8,7 +8,7 @@ use spandrel_raft::ClusterState;
 use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
 
 use super::Counts;
-use crate::limits::{COUNTS_GAP_REACH_MS, COUNTS_SILENT_MS};
+use crate::limits::{COUNTING_DELAY_MS, COUNTS_GAP_REACH_MS, COUNTS_SILENT_MS};
 
 const BEFORE_COUNTING: &str =
     "the node had not begun to count: it did so after its upgrade, or with a new file of counts";
@@ -40,6 +40,12 @@ fn part(node: NodeId, from: UnixNanos, to: UnixNanos, reason: &str) -> MissingPa
         to: to.max(from.plus(1)),
         reason: reason.to_owned(),
     }
+}
+
+/// The receipt of the oldest span that a save may lack.
+#[must_use]
+pub fn first_unsaved(saved_at: UnixNanos) -> UnixNanos {
+    saved_at.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI)
 }
 
 /// The origins of a node.
@@ -106,7 +112,7 @@ impl Counts {
         };
         let gaps = |(node, since)| {
             let cause = GapCause::Removed;
-            let periods = [(since, now)]
+            let periods = [(first_unsaved(since), now)]
                 .into_iter()
                 .chain(self.backlogs.of(node, since));
             periods.map(move |(from, to)| Gap {
@@ -178,7 +184,7 @@ impl Counts {
             let since = earlier.map(|earlier| earlier.saved_at).max();
             part(
                 origin.node,
-                since.unwrap_or_default(),
+                since.map(first_unsaved).unwrap_or_default(),
                 origin.began,
                 BEFORE_COUNTING,
             )
@@ -190,7 +196,7 @@ impl Counts {
             let from = if state.replication == 1 && node != me {
                 UnixNanos(0)
             } else {
-                since.min(now)
+                first_unsaved(since.min(now))
             };
             let periods = self
                 .backlogs

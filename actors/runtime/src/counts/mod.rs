@@ -22,6 +22,7 @@ use crate::limits::{COUNTS_CREDIT_SHARE, COUNTS_SILENT_MS, MAX_COUNTS_MEMORY_BYT
 
 pub use backlog::{SilentBacklogs, backlog_in};
 pub use losses::{Losses, OwnRecord};
+pub use missing::first_unsaved;
 
 pub struct Counts {
     /// The seed of tables whose keys clients choose.
