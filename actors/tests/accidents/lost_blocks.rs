@@ -4,7 +4,6 @@
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::tenancy::Author;
-use spandrel_runtime::Clock;
 
 use crate::support::cold::{URL, archived_spans, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
@@ -67,35 +66,6 @@ async fn blocks_that_are_deleted_on_one_running_node_after_the_other_come_back()
             (status.uncompared_buckets, status.differing_buckets),
             (0, 0)
         );
-    }
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_span_comes_back_although_replicas_wrote_their_pages_at_other_times() {
-    let (cluster, tenant) = (Cluster::new(), TenantId::default());
-    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
-    pass(20).await;
-    cluster
-        .clock
-        .jump(HOUR - HOUR / 30 - cluster.clock.now().0 % HOUR);
-    let roots = Vec::from_iter(TRACES.map(|trace| span(trace, 1, 0)));
-    nodes[0].send(&tenant, &roots).await;
-    pass(130).await;
-    // Of the shards that it follows, only this node has its pages before the late spans come in the next hour.
-    nodes[0].flush().await;
-    let late = Vec::from_iter(TRACES.map(|trace| span(trace, 2, 1)));
-    nodes[0].send(&tenant, &late).await;
-    pass(15).await;
-    for node in &nodes {
-        node.flush().await;
-    }
-    for (number, node) in [3, 2, 1].into_iter().zip(nodes.iter().rev()) {
-        delete_blocks(&cluster, number);
-        pass(40).await;
-        for trace in TRACES {
-            assert_eq!(node.spans_alone(&tenant, trace).await.len(), 2, "{number}");
-        }
     }
     stop_all(nodes.map(|one| one.node)).await;
 }

@@ -2,6 +2,7 @@
 
 mod counted;
 mod damaged;
+mod hours;
 mod joined;
 mod large;
 mod map;

@@ -121,6 +121,10 @@ pub(super) fn gather(
                 let traces = numbers.get(&(head.shard, span.trace_id));
                 for &at in traces.into_iter().flatten() {
                     let one: &mut TraceWithSpans = &mut gathered[at as usize];
+                    // A record that is read for other traces may have spans of this one for another hour.
+                    if one.kept.references.binary_search(&head.lsn).is_err() {
+                        continue;
+                    }
                     let hash = xxh3_64(span.bytes);
                     if one.kept.tenant == *tenant && one.hashes.insert(hash) {
                         one.hash_sum = one.hash_sum.wrapping_add(hash);
