@@ -122,7 +122,7 @@ pub(super) fn lost_blocks(node: &ClusterNode) -> Option<String> {
 /// The damage and its remedies, if a node has pages that it cannot read.
 pub(super) fn damaged_blocks(node: &ClusterNode) -> Option<String> {
     (node.damaged_blocks > 0).then(|| format!(
-        "node {} has {} with damaged pages, as its log says, and cannot give copies of them: run `spandrel node repair` with --addr naming that node; if that fails too, stop the node, and put a backup of each file in its place or move the file away",
+        "node {} has {} with damaged pages, as its log says, and cannot give copies of them. `spandrel node repair` with --addr naming that node replaces the pages that other nodes have, once their hour is over and sealed. For the rest, stop the node, and put a backup of each file in its place or move the file away",
         escape(&node.node),
         counted(node.damaged_blocks, "block", "blocks"),
     ))

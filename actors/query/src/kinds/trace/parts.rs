@@ -160,7 +160,7 @@ impl Answers {
             .as_str()
         {
             "" => reason.clone(),
-            others => format!("did not reach node {others}: {reason}"),
+            others => format!("could not read the trace on node {others}: {reason}"),
         };
         Err(self.failure.take().unwrap_or_else(|| {
             PortError::unavailable("holders_unreachable", message, HOLDERS_RETRY_MS)
