@@ -27,7 +27,7 @@ pub struct LiveTrace {
     pub references: SmallVec<[Lsn; 3]>,
 }
 
-/// A trace whose entry lacks earlier spans.
+/// A trace whose entry lacks earlier spans, or has those of several hours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartialTrace {
     pub trace_id: TraceId,
@@ -55,14 +55,16 @@ pub struct PartialTraces {
 }
 
 impl ShardState {
-    /// Lists the partial entries, and the traces whose dropped spans are being recalled.
+    /// Lists the partial entries, the kept ones with spans of a later hour, and the traces whose dropped spans are being
+    /// recalled. Another replica may have archived the first hour of such a kept trace, before this one has written it.
     #[must_use]
     pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> PartialTraces {
         let number = self.tenants.iter().position(|known| known == tenant);
         let own = |entry: &&Entry| Some(entry.tenant as usize) == number && depth.includes(entry);
         let entries = self.entries().filter(own).filter(|entry| {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
-            is_unchecked || !is_whole(entry) || entry.missed == MissedDrop::Elsewhere
+            let is_split = matches!(&entry.phase, Phase::Kept(it) if !entry.is_paged_whole(it));
+            is_unchecked || is_split || !is_whole(entry) || entry.missed == MissedDrop::Elsewhere
         });
         let unheard_at = |asks_again| {
             let unheard = self

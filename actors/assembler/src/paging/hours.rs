@@ -112,7 +112,10 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
+    use spandrel_model::ids::TenantId;
+
     use super::*;
+    use crate::Depth;
     use crate::counting::Arrival;
     use crate::test_shard::{ERRORS_ONLY, EVERYTHING, SECOND, TestShard, error_span, span};
 
@@ -169,6 +172,20 @@ mod tests {
                 let hours = hours_of(&records, paged_after);
                 assert_eq!(hours, expected, "{seconds:?}, {paged_after:03b}");
             }
+        }
+    }
+
+    #[test]
+    fn a_trace_with_spans_of_two_hours_is_named_before_its_first_page() {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        let (start, tenant) = (shard.now, TenantId::default());
+        for (id, second, named) in [(1, 100, 0), (2, 200, 0), (3, 3_700, 1)] {
+            shard.now = start.plus(second * SECOND);
+            shard.send(1, &[error_span(id, id - 1)]);
+            shard.commit();
+            shard.confirm();
+            let partial = shard.state.partial_traces(&tenant, Depth::Live);
+            assert_eq!(partial.traces.len(), named, "{second}");
         }
     }
 
