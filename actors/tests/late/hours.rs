@@ -1,16 +1,22 @@
-//! All replicas store a late span in the same hour, because a copy takes each hour from any of its holders.
+//! All replicas store a late span in the same hour. Nodes of 0.2 do not, so a copy must not lose it between two hours.
 
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::ids::{Bucket, NodeId, TenantId};
+use spandrel_model::settings::Replication;
 use spandrel_runtime::Clock;
-use spandrel_storage::block::{BlockOptions, BlockStore};
+use spandrel_storage::block::{BlockOptions, BlockStore, PagePlace};
 use spandrel_storage::disk::RealDisk;
 
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{HOUR, pass, span, trace_id};
+use crate::support::{HOUR, TestNode, apply, pass, span, trace_id};
 
 const TRACES: std::ops::Range<u8> = 1..40;
+
+fn open_blocks(cluster: &Cluster, node: u64) -> BlockStore {
+    let dir = cluster.data_dir(node).join("blocks");
+    BlockStore::open(Arc::new(RealDisk), &dir, BlockOptions::default()).unwrap()
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_late_span_is_in_the_hour_of_its_receipt_whenever_pages_are_written() {
@@ -24,7 +30,7 @@ async fn a_late_span_is_in_the_hour_of_its_receipt_whenever_pages_are_written() 
     let roots = Vec::from_iter(TRACES.map(|trace| span(trace, 1, 0)));
     nodes[0].send(&tenant, &roots).await;
     pass(130).await;
-    // Of the shards that it follows, only this node has its pages before the late spans come in the next hour.
+    // Only this node writes the pages of the shards that it follows before the late spans come in the next hour.
     nodes[0].flush().await;
     // New traces share the records of the late spans, and the job that writes their pages.
     let mut late = Vec::from_iter(TRACES.map(|trace| span(trace, 2, 1)));
@@ -37,8 +43,7 @@ async fn a_late_span_is_in_the_hour_of_its_receipt_whenever_pages_are_written() 
     stop_all(nodes.map(|one| one.node)).await;
 
     for node in 1..=3 {
-        let dir = cluster.data_dir(node).join("blocks");
-        let blocks = BlockStore::open(Arc::new(RealDisk), &dir, BlockOptions::default()).unwrap();
+        let blocks = open_blocks(&cluster, node);
         for id in TRACES.map(trace_id) {
             let shard = router.shard(router.hash(router.tenant_seed(&tenant), id));
             let fragments = blocks.fragments(&tenant, shard, id).unwrap();
@@ -46,4 +51,107 @@ async fn a_late_span_is_in_the_hour_of_its_receipt_whenever_pages_are_written() 
             assert_eq!(stored, [(first + 1, 1), (first, 1)], "node {node}, {id}");
         }
     }
+}
+
+/// Stores traces with a late span in the next hour, and returns the first hour.
+async fn store_in_two_hours(cluster: &Cluster, nodes: &[TestNode]) -> Bucket {
+    pass(20).await;
+    let clock = &cluster.clock;
+    clock.jump(HOUR - HOUR / 30 - clock.now().0 % HOUR);
+    let first = Bucket::containing(clock.now(), HOUR);
+    for (id, parent, seconds) in [(1, 0, 130), (2, 1, 15)] {
+        let spans = Vec::from_iter(TRACES.map(|trace| span(trace, id, parent)));
+        nodes[0].send(&TenantId::default(), &spans).await;
+        pass(seconds).await;
+        for node in nodes {
+            node.flush().await;
+        }
+    }
+    first
+}
+
+/// The same on three nodes, which it stops. The nodes `early` then have the late span in the first hour, where 0.2 puts it if
+/// the trace still waits for its page.
+async fn store_differently(cluster: &Cluster, early: &[u64]) -> u32 {
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    let first = store_in_two_hours(cluster, &nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+
+    for node in early {
+        let (blocks, second) = (open_blocks(cluster, *node), Bucket(first.0 + 1));
+        let mut after = Some(PagePlace::default());
+        while let Some(place) = after.filter(|_| blocks.block(second).unwrap().is_some()) {
+            let part = blocks.export(second, &|_| true, NodeId(9), place).unwrap();
+            let mut write = part.write.unwrap();
+            write.bucket = first;
+            write.summaries.iter_mut().for_each(|it| it.bucket = first);
+            blocks.commit(&write).unwrap();
+            after = part.next;
+        }
+        blocks.remove(&|bucket, _| bucket == second).unwrap();
+    }
+    first.0
+}
+
+async fn restart_all(cluster: &Cluster) -> [TestNode; 3] {
+    let nodes = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
+    <[_; 3]>::from(nodes).map(|node| cluster.test_node(node))
+}
+
+async fn assert_has_late_spans(node: &TestNode, case: &str) {
+    for trace in TRACES {
+        let spans = node.spans_alone(&TenantId::default(), trace).await;
+        assert_eq!(spans.len(), 2, "{case}, trace {trace}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_block_comes_back_with_the_spans_that_other_holders_have_in_the_other_hour() {
+    for (early, lost) in [(&[3][..], 0), (&[1, 2], 1)] {
+        let cluster = Cluster::new();
+        let lost = store_differently(&cluster, early).await + lost;
+        let file = format!("blocks/bucket-{lost}.block");
+        std::fs::remove_file(cluster.data_dir(3).join(file)).unwrap();
+
+        let nodes = restart_all(&cluster).await;
+        pass(60).await;
+
+        assert_has_late_spans(&nodes[2], &format!("early on {early:?}")).await;
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_replica_gets_the_spans_that_holders_have_in_different_hours() {
+    for early in 1..=3 {
+        let cluster = Cluster::new();
+        store_differently(&cluster, &[early]).await;
+        let nodes = restart_all(&cluster).await;
+        let fourth = cluster.test_node(cluster.join(4).await);
+        pass(60).await;
+
+        apply::<Replication>(&fourth.node, "4").await.unwrap();
+        pass(120).await;
+
+        assert_has_late_spans(&fourth, &format!("early on {early}")).await;
+        stop_all(nodes.into_iter().chain([fourth]).map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_hour_is_copied_although_its_only_holder_has_lost_the_hour_before() {
+    let cluster = Cluster::new();
+    let node = cluster.test_node(cluster.found().await);
+    let first = store_in_two_hours(&cluster, std::slice::from_ref(&node)).await;
+    let file = format!("blocks/bucket-{}.block", first.0);
+    std::fs::remove_file(cluster.data_dir(1).join(file)).unwrap();
+    pass(10).await;
+
+    let joined = cluster.join(2).await;
+    pass(400).await;
+
+    let state = joined.cluster();
+    let has_all = |bucket| state.holders[&bucket].values().all(|it| it.len() == 2);
+    assert!(!has_all(first) && has_all(Bucket(first.0 + 1)));
+    stop_all([node.node, joined]).await;
 }

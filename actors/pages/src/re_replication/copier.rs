@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use spandrel_cluster::copies::{CopyPlanner, down};
+use spandrel_cluster::copies::{CopyPlanner, down, paired_with};
 use spandrel_link::Link;
 use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_model::settings::VERSION_0_3;
@@ -163,9 +163,9 @@ impl CopierState {
     /// Publishes the progress, and the buckets that are being copied, so that they are not sealed meanwhile.
     fn publish(&self) {
         let published = &self.arguments.shared.copy_progress;
-        let buckets = self.active.iter().map(|copy| copy.job.bucket);
+        let buckets = self.active.iter().flat_map(ActiveCopy::buckets);
         *published.buckets_being_copied.lock() = buckets.collect();
-        let running = self.active.iter().map(|copy| (copy.weight, copy.share));
+        let running = self.active.iter().map(|copy| (copy.weight, copy.share()));
         *published.copying.lock() = self.progress.as_ref().map(|it| it.shown(running));
     }
 
@@ -191,20 +191,23 @@ impl CopierState {
         if left > 0 {
             self.progress_of(false).left = left as u64;
         }
-        let most = self.arguments.shared.background.turns();
+        let shared = &self.arguments.shared;
+        let now = Bucket::containing(shared.env.now(), shared.storage.bucket_nanos);
+        let most = shared.background.turns();
         while left > 0 && self.active.len() < most.max(MIN_COPIES_AT_ONCE) {
             let is_avoided = |bucket, node| {
-                let mut jobs = self.active.iter().map(|copy| &copy.job);
+                let is_written = |it| it == bucket || paired_with(bucket, now) == Some(it);
+                let mut active = self.active.iter();
                 self.refused_until.contains_key(&(bucket, node))
-                    || jobs.any(|job| job.bucket == bucket || job.from == node)
+                    || active.any(|copy| copy.job.from == node || copy.buckets().any(is_written))
             };
             let job = planner.next_job(me, &is_avoided);
             let Some(job) = job.or_else(|| planner.next_cell_job(me, &is_avoided, &is_older))
             else {
                 break;
             };
-            let weight = job.keys.len() as u64;
-            self.active.push(ActiveCopy::new(job, weight));
+            let other_hour = planner.other_hour(me, &job, now, &is_older);
+            self.active.push(ActiveCopy::new(job, other_hour));
         }
         if left > 0 || !self.active.is_empty() {
             return;

@@ -1,12 +1,12 @@
-//! One copy of a bucket from one holder. It fetches the next part while it stores the one before.
+//! One copy from one holder: of a bucket, and perhaps of the [`OtherHour`] after it. It fetches the next part while it stores the one before.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use spandrel_cluster::copies::CopyJob;
+use spandrel_cluster::copies::{CopyJob, OtherHour};
 use spandrel_model::credit::Credit;
-use spandrel_model::ids::{NodeId, ShardId};
+use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_raft::state::HolderChange;
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::wire::{CopyKey, CopyRequest};
@@ -25,6 +25,9 @@ const MAX_HOLDER_CONFLICTS: usize = 8;
 
 pub(super) struct ActiveCopy {
     pub(super) job: CopyJob,
+    other_hour: Option<OtherHour>,
+    /// The bucket of the job is stored, and the other hour is being fetched.
+    is_at_other_hour: bool,
     /// Its share of the whole repair or move, in the unit of that work.
     pub(super) weight: u64,
     /// It waits until then.
@@ -35,7 +38,7 @@ pub(super) struct ActiveCopy {
     /// A part that is yet to be stored.
     fetched: Option<(Bytes, Credit)>,
     /// The share of the holder's block that it has stored, 0 to 1.
-    pub(super) share: f64,
+    share: f64,
     /// When it last stored or fetched a part.
     advanced_at: Instant,
 }
@@ -49,12 +52,15 @@ pub(super) enum Step {
 }
 
 impl ActiveCopy {
-    pub(super) fn new(job: CopyJob, weight: u64) -> Self {
+    pub(super) fn new(job: CopyJob, other_hour: Option<OtherHour>) -> Self {
         let (bucket, from, records) = (job.bucket.0, job.from.0, job.keys.len());
         tracing::debug!(bucket, from, records, "copying stored data to this node");
+        let other_records = other_hour.as_ref().map_or(0, |it| it.lacking.keys.len());
         Self {
             job,
-            weight,
+            other_hour,
+            is_at_other_hour: false,
+            weight: (records + other_records) as u64,
             not_before: Instant::now(),
             is_whole_block: false,
             fetcher: PartFetcher::default(),
@@ -68,28 +74,80 @@ impl ActiveCopy {
     pub(super) fn of_whole_block(job: CopyJob, weight: u64) -> Self {
         Self {
             is_whole_block: true,
-            ..Self::new(job, weight)
+            weight,
+            ..Self::new(job, None)
         }
     }
 
+    /// The buckets that it writes to.
+    pub(super) fn buckets(&self) -> impl Iterator<Item = Bucket> {
+        let other = self.other_hour.as_ref().map(|it| it.fetched.bucket);
+        other.into_iter().chain([self.job.bucket])
+    }
+
+    /// The share of its work that is done, 0 to 1.
+    pub(super) fn share(&self) -> f64 {
+        match self.other_hour {
+            Some(_) => f64::midpoint(self.share, self.is_at_other_hour.into()),
+            None => self.share,
+        }
+    }
+
+    /// What it is fetching.
+    fn current(&self) -> &CopyJob {
+        let other = self.other_hour.as_ref().filter(|_| self.is_at_other_hour);
+        other.map_or(&self.job, |other| &other.fetched)
+    }
+
     pub(super) async fn step(&mut self, node: &CopierArguments) -> Result<Step, TransferError> {
-        let (shared, state) = (&node.shared, node.settings.state());
         if self.not_before > Instant::now() {
             return Ok(Step::Going(0));
         }
-        if self.job.bucket < shared.expired_before(&state) {
+        let bytes = match self.fetch_and_store(node).await {
+            Ok(bytes) => bytes,
+            // A holder may never give the other hour, for example if that is damaged. The first must still get its copy.
+            Err(TransferError::Refused(reason)) if self.is_at_other_hour && self.has_stalled() => {
+                let (bucket, from) = (self.current().bucket.0, self.job.from.0);
+                tracing::warn!(bucket, from, reason, "a holder does not give this hour");
+                record_as_holder(node, &self.job).await?;
+                return Ok(Step::Done(0));
+            }
+            Err(error) => return Err(error),
+        };
+        if !self.fetcher.is_finished() || self.fetched.is_some() {
+            return Ok(Step::Going(bytes));
+        }
+        match &self.other_hour {
+            Some(_) if !self.is_at_other_hour => {
+                (self.is_at_other_hour, self.share) = (true, 0.0);
+                self.fetcher = PartFetcher::default();
+                return Ok(Step::Going(bytes));
+            }
+            Some(other) => record_as_holder(node, &other.lacking).await?,
+            None => {}
+        }
+        record_as_holder(node, &self.job).await?;
+        Ok(Step::Done(bytes))
+    }
+
+    /// Returns the number of bytes that it has stored.
+    async fn fetch_and_store(&mut self, node: &CopierArguments) -> Result<usize, TransferError> {
+        let (shared, state) = (&node.shared, node.settings.state());
+        let bucket = self.current().bucket;
+        if bucket < shared.expired_before(&state) {
             return Err(TransferError::Expired);
         }
         // Search keeps summaries in memory until they are indexed.
         let waiting = shared.storage.recent.waiting();
         if waiting.iter().map(|(_, count)| count).sum::<usize>() > COPY_MAX_UNINDEXED {
-            return self.wait(COPY_INDEX_WAIT_MS, TransferError::IndexLags);
+            self.wait(COPY_INDEX_WAIT_MS, TransferError::IndexLags)?;
+            return Ok(0);
         }
-        let (bucket, earlier) = (self.job.bucket, self.fetched.take());
+        let earlier = self.fetched.take();
         let shards = if self.is_whole_block {
             (0..state.shards).map(ShardId).collect()
         } else {
-            self.job.keys.iter().map(|key| key.shard).collect()
+            self.current().keys.iter().map(|key| key.shard).collect()
         };
         let store = async {
             let Some((part, _credit)) = earlier else {
@@ -105,31 +163,33 @@ impl ActiveCopy {
         self.share = share;
         match fetched {
             Ok(()) => self.advanced_at = Instant::now(),
-            Err(error @ TransferError::NoMemory) => {
-                self.wait(COPY_RETRY_MS, error)?;
-            }
+            Err(error @ TransferError::NoMemory) => self.wait(COPY_RETRY_MS, error)?,
             // To begin a large block again after each hiccup of its holder might never end.
             Err(error @ (TransferError::Refused(_) | TransferError::Link(_)))
-                if self.fetcher.can_resume() && !state.is_down(self.job.from) =>
+                if self.can_resume() && !state.is_down(self.job.from) =>
             {
                 self.wait(COPY_RESUME_MS, error)?;
             }
             Err(error) => return Err(error),
         }
-        if self.fetcher.is_finished() && self.fetched.is_none() {
-            record_as_holder(node, &self.job).await?;
-            return Ok(Step::Done(bytes));
-        }
-        Ok(Step::Going(bytes))
+        Ok(bytes)
+    }
+
+    fn can_resume(&self) -> bool {
+        self.fetcher.can_resume() || (self.is_at_other_hour && !self.fetcher.has_begun())
+    }
+
+    fn has_stalled(&self) -> bool {
+        self.advanced_at.elapsed() > Duration::from_millis(COPY_PATIENCE_MS)
     }
 
     /// Pauses the copy, or gives it up for this reason if it has not advanced for long.
-    fn wait(&mut self, millis: u64, reason: TransferError) -> Result<Step, TransferError> {
-        if self.advanced_at.elapsed() > Duration::from_millis(COPY_PATIENCE_MS) {
+    fn wait(&mut self, millis: u64, reason: TransferError) -> Result<(), TransferError> {
+        if self.has_stalled() {
             return Err(reason);
         }
         self.not_before = Instant::now() + Duration::from_millis(millis);
-        Ok(Step::Going(0))
+        Ok(())
     }
 
     async fn fetch(
@@ -140,13 +200,13 @@ impl ActiveCopy {
         if self.fetcher.is_finished() {
             return Ok(());
         }
-        let keys = self.job.keys.iter().map(|key| CopyKey {
+        let keys = self.current().keys.iter().map(|key| CopyKey {
             shard: key.shard.0.into(),
             term: key.term.0,
         });
         let request = CopyRequest {
             applied: state.applied_index,
-            bucket: self.job.bucket.0.into(),
+            bucket: self.current().bucket.0.into(),
             keys: keys.collect(),
             wants_all_shards: self.is_whole_block,
             ..CopyRequest::default()

@@ -97,6 +97,10 @@ impl PartFetcher {
         self.is_finished
     }
 
+    pub(crate) fn has_begun(&self) -> bool {
+        self.after != PagePlace::default()
+    }
+
     /// Whether it would notice that the holder has another block after a pause.
     pub(crate) fn can_resume(&self) -> bool {
         self.block_id != 0

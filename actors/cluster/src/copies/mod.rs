@@ -1,5 +1,7 @@
 //! Which older data this node copies from which holder. Pure.
 
+mod other_hour;
+
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
@@ -8,6 +10,8 @@ use spandrel_raft::ClusterState;
 use spandrel_raft::limits::{MAX_COPIES, MAX_HOLDER_CHANGES};
 use spandrel_raft::state::{HolderKey, NodeState};
 use xxhash_rust::xxh3::xxh3_64;
+
+pub use other_hour::{OtherHour, paired_with};
 
 /// Data of one bucket to copy from another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
