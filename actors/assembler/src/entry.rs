@@ -11,7 +11,7 @@ use spandrel_model::verdict::{Verdict, VerdictRecord};
 use super::continued::{Check, MissedDrop};
 use super::counting::Calls;
 use super::flows::FlowFacts;
-use super::paging::Receipts;
+use super::paging::ReceiptTimes;
 
 /// Number of rows up to which duplicates are found by comparing all rows; a larger entry has a hash table.
 const LINEAR_ROWS: usize = 24;
@@ -133,7 +133,7 @@ pub(crate) struct Entry {
     pub(crate) last_at: UnixNanos,
     pub(crate) bucket: Bucket,
     /// Set if not all records came within `bucket` after its first minute, or if some repeat spans.
-    pub(crate) receipts: Option<Box<Receipts>>,
+    pub(crate) receipts: Option<Box<ReceiptTimes>>,
     pub(crate) start: UnixNanos,
     pub(crate) end: UnixNanos,
     pub(crate) bits: LeafBits,

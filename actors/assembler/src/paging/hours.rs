@@ -15,13 +15,13 @@ const MINUTES_OF_HOUR: u64 = 60;
 
 /// When a primary received a record, as far as that decides its hour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Receipt {
+pub(crate) struct ReceiptTime {
     hour: Bucket,
     /// In the first minute of the hour: when the last minute of the hour before began.
     last_minute: Option<UnixNanos>,
 }
 
-impl Receipt {
+impl ReceiptTime {
     pub(crate) fn at(time: UnixNanos, hour_nanos: u64) -> Self {
         let hour = Bucket::containing(time, hour_nanos);
         let (start, minute) = (hour.start(hour_nanos), hour_nanos / MINUTES_OF_HOUR);
@@ -41,11 +41,11 @@ impl Receipt {
 
 /// The records of an entry at which the receipt changes, in their order. Repeated spans have none.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Receipts(Vec<(Lsn, Option<Receipt>)>);
+pub(crate) struct ReceiptTimes(Vec<(Lsn, Option<ReceiptTime>)>);
 
-impl Receipts {
+impl ReceiptTimes {
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.0.capacity() * size_of::<(Lsn, Option<Receipt>)>()
+        size_of::<Self>() + self.0.capacity() * size_of::<(Lsn, Option<ReceiptTime>)>()
     }
 }
 
@@ -59,16 +59,16 @@ pub(crate) struct NextPart {
 
 impl Entry {
     /// Notes the receipt of the newest record.
-    pub(crate) fn note_receipt(&mut self, lsn: Lsn, receipt: Option<Receipt>) {
+    pub(crate) fn note_receipt(&mut self, lsn: Lsn, receipt: Option<ReceiptTime>) {
         if self.receipt_of(lsn) != receipt {
             self.receipts.get_or_insert_default().0.push((lsn, receipt));
         }
     }
 
-    fn receipt_of(&self, lsn: Lsn) -> Option<Receipt> {
+    fn receipt_of(&self, lsn: Lsn) -> Option<ReceiptTime> {
         let changes = self.receipts.as_ref().map_or(&[][..], |it| &it.0);
         let before = &changes[..changes.partition_point(|(from, _)| *from <= lsn)];
-        let usual = Receipt {
+        let usual = ReceiptTime {
             hour: self.bucket,
             last_minute: None,
         };
@@ -105,8 +105,11 @@ impl Entry {
 
     /// Whether its next page has all of its trace, so that the entry can give the summary and the primary the page.
     pub(crate) fn is_paged_whole(&self, kept: &Kept) -> bool {
-        let NextPart { hour, until } = self.next_part(kept);
-        !self.partial && until.is_none() && hour == kept.record.bucket
+        self.is_all_in(self.next_part(kept), kept)
+    }
+
+    pub(super) fn is_all_in(&self, part: NextPart, kept: &Kept) -> bool {
+        !self.partial && part.until.is_none() && part.hour == kept.record.bucket
     }
 }
 

@@ -15,7 +15,7 @@ use super::state::ShardState;
 use crate::continued::Check;
 use crate::limits::ASSUMED_SPAN_BYTES;
 
-pub(crate) use hours::{Receipt, Receipts};
+pub(crate) use hours::{ReceiptTime, ReceiptTimes};
 pub(crate) use marks::PagingMarks;
 
 /// A kept trace for the pager.
@@ -156,7 +156,7 @@ impl ShardState {
         let references = entry.references.iter().copied();
         // A replica that has joined may learn of a keep only after its late spans.
         let stored = kept.stored || part.hour != kept.record.bucket;
-        let summary = entry.is_paged_whole(kept).then(|| {
+        let summary = entry.is_all_in(part, kept).then(|| {
             let name = policy_name(&kept.record);
             self.summary(entry, fragment, &kept.record, name)
         });

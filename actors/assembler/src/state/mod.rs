@@ -18,7 +18,7 @@ use super::counting::{Arrival, Counting, Ending};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
-use super::paging::{PagingMarks, Receipt};
+use super::paging::{PagingMarks, ReceiptTime};
 use super::reopened::Reopened;
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
@@ -406,7 +406,7 @@ impl ShardState {
         let seed = self.options.router.tenant_seed(&batch.tenant);
         let older = (arrival == Arrival::Own).then(|| older_traces(batch, rows, step));
         let hour_nanos = self.options.bucket_nanos;
-        let receipt = (!repeated).then(|| Receipt::at(batch.received_at, hour_nanos));
+        let receipt = (!repeated).then(|| ReceiptTime::at(batch.received_at, hour_nanos));
         let mut rest = rows;
         while let Some(&first) = rest.first() {
             let Some(trace_id) = batch.spans.get(first as usize).map(|span| span.trace_id) else {
@@ -458,7 +458,7 @@ impl ShardState {
     }
 
     /// A record without a receipt repeats spans. It becomes a reference, so that verdicts name records that every replica has.
-    fn note_record(&mut self, slot: u32, lsn: Lsn, receipt: Option<Receipt>) {
+    fn note_record(&mut self, slot: u32, lsn: Lsn, receipt: Option<ReceiptTime>) {
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             let before = entry.memory_bytes();
             entry.note_receipt(lsn, receipt);
