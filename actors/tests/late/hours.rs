@@ -124,17 +124,21 @@ async fn a_lost_block_comes_back_with_the_spans_that_other_holders_have_in_the_o
 #[tokio::test(start_paused = true)]
 async fn a_further_replica_gets_the_spans_that_holders_have_in_different_hours() {
     for early in 1..=3 {
-        let cluster = Cluster::new();
+        let cluster = Cluster {
+            replication: 2,
+            ..Cluster::new()
+        };
         store_differently(&cluster, &[early]).await;
         let nodes = restart_all(&cluster).await;
-        let fourth = cluster.test_node(cluster.join(4).await);
         pass(60).await;
 
-        apply::<Replication>(&fourth.node, "4").await.unwrap();
+        apply::<Replication>(&nodes[0].node, "3").await.unwrap();
         pass(120).await;
 
-        assert_has_late_spans(&fourth, &format!("early on {early}")).await;
-        stop_all(nodes.into_iter().chain([fourth]).map(|one| one.node)).await;
+        for node in &nodes {
+            assert_has_late_spans(node, &format!("early on {early}")).await;
+        }
+        stop_all(nodes.map(|one| one.node)).await;
     }
 }
 
