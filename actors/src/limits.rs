@@ -186,8 +186,6 @@ pub const KEPT_REVISIONS: usize = 4;
 pub const ADOPTION_REVISION_STEP: u64 = 1_000;
 /// Milliseconds after which lost archives are looked for again: another node or an operator may have put them back.
 pub const LOST_RECHECK_MS: u64 = 600_000;
-/// Reads of an object after which it counts as damaged in the store, and not on the way.
-pub const ADOPTION_READS: usize = 3;
 /// Failed attempts in a row after which a start from a cold store ends with the error. The pauses add up to half a minute.
 pub const ADOPTION_ATTEMPTS: u32 = 8;
 /// Faults of an adoption that the status names. The log has all.

@@ -156,6 +156,8 @@ pub const STORE_REQUEST_MS: u64 = 20_000;
 pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 256 << 10;
 /// Bytes for which the read of a whole object gets time at most: the size of a manifest is not known beforehand.
 pub const STORE_USUAL_OBJECT_BYTES: u64 = 16 << 20;
+/// Reads after which a store counts as failing if it has returned other wrong bytes each time.
+pub const STORE_READS: usize = 3;
 /// Milliseconds that a list may take: S3 gives a thousand names for each request.
 pub const STORE_LIST_MS: u64 = 120_000;
 /// Requests to the cold store that the queries of a node run at once.

@@ -208,11 +208,23 @@ impl ColdNode {
                 Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => return Ok(Some(name)),
                 read => read?,
             };
-            let damaged = move || (!names::is_content(&name, &content)).then_some(name);
-            Ok::<_, ColdError>(self.paced(damaged).await)
+            let doubted = move || (!names::is_content(&name, &content)).then_some(name);
+            Ok::<_, ColdError>(match self.paced(doubted).await {
+                Some(name) if !is_intact(store, &name, bytes).await? => Some(name),
+                _ => None,
+            })
         };
         let checked = stream::iter(objects).map(check).buffer_unordered(at_once);
         let checked: Vec<_> = checked.try_collect().await?;
         Ok(checked.into_iter().flatten().collect())
+    }
+}
+
+/// Whether the store has an object of an archive, with the bytes that its name stands for.
+pub(super) async fn is_intact(store: &Store, name: &str, bytes: u64) -> Result<bool, ColdError> {
+    match store.get_verified(name, bytes).await {
+        Ok(_) => Ok(true),
+        Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }

@@ -106,8 +106,9 @@ impl ColdNode {
                 .await;
         };
         let (store, name) = (self.store()?, names::manifest(bucket, number));
-        let manifest = match store.get(&name, MAX_DOCUMENT_BYTES).await {
-            Ok(bytes) => Manifest::decode(&bytes, bucket)?,
+        let decode = |bytes: &[u8]| Manifest::decode(bytes, bucket);
+        let manifest = match store.get_decoded(&name, MAX_DOCUMENT_BYTES, decode).await {
+            Ok(manifest) => manifest?,
             Err(StoreError::NotFound(_)) if self.has_replaced(bucket, number).await => {
                 return Err(ColdError::Later("a manifest was replaced meanwhile"));
             }

@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_runtime::{ListedObject, Store};
-use spandrel_storage::archive::{
-    ArchiveEntry, ArchiveError, ArchiveId, Manifest, names, shards_to_read,
-};
+use spandrel_storage::archive::{ArchiveEntry, ArchiveId, Manifest, names, shards_to_read};
 
 use super::ColdNode;
-use super::coverage::{all_objects, missing_objects};
+use super::coverage::{all_objects, is_intact, missing_objects};
 use super::error::ColdError;
-use super::inventory::{Read, read};
 
 /// The objects of an hour that a store lacks.
 pub(super) struct Gap {
@@ -143,16 +140,7 @@ impl ColdNode {
                 continue;
             }
             let _credit = self.credit(object.bytes).await?;
-            let check = |bytes: &[u8]| {
-                let is_intact = names::is_content(&object.name, bytes);
-                is_intact
-                    .then_some(())
-                    .ok_or(ArchiveError::Damaged("object of an archive"))
-            };
-            if !matches!(
-                read(store, (&object.name, object.bytes), &check).await?,
-                Read::Intact(())
-            ) {
+            if !is_intact(store, &object.name, object.bytes).await? {
                 broken.push(object.name);
             }
         }

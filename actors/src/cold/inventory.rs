@@ -19,7 +19,7 @@ use spandrel_storage::block::Tally;
 use super::coverage::missing_object;
 use super::error::ColdError;
 use crate::clock::History;
-use crate::limits::{ADOPTION_READS, DOWNLOADS_AT_ONCE};
+use crate::limits::DOWNLOADS_AT_ONCE;
 
 /// The days of a store by their names, each with the tenants that have a folder for it.
 pub(super) async fn list_days(store: &Store) -> Result<BTreeMap<String, Vec<TenantId>>, ColdError> {
@@ -292,24 +292,16 @@ pub(super) enum Read<T> {
     Absent,
 }
 
-/// Reads an object, and again if it is damaged, which may have happened on the way. One of a newer format is an error.
+/// Reads an object. One of a newer format is an error.
 pub(super) async fn read<T>(
     store: &Store,
     (name, most_bytes): (&str, u64),
     decode: &(dyn Fn(&[u8]) -> Result<T, ArchiveError> + Sync),
 ) -> Result<Read<T>, ColdError> {
-    for _ in 0..ADOPTION_READS {
-        match store
-            .get(name, most_bytes)
-            .await
-            .map(|bytes| decode(&bytes))
-        {
-            Ok(Ok(value)) => return Ok(Read::Intact(value)),
-            Ok(Err(ArchiveError::Damaged(_))) | Err(StoreError::WrongBytes(_)) => {}
-            Ok(Err(error)) => return Err(error.into()),
-            Err(StoreError::NotFound(_)) => return Ok(Read::Absent),
-            Err(error) => return Err(error.into()),
-        }
+    match store.get_decoded(name, most_bytes, decode).await {
+        Ok(decoded) => Ok(Read::Intact(decoded?)),
+        Err(StoreError::WrongBytes(_)) => Ok(Read::Damaged),
+        Err(StoreError::NotFound(_)) => Ok(Read::Absent),
+        Err(error) => Err(error.into()),
     }
-    Ok(Read::Damaged)
 }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use metrics::counter;
 use spandrel_model::settings::ColdRevision;
-use spandrel_storage::archive::{Request, names};
+use spandrel_storage::archive::{ArchiveError, Request, names};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::env::cold_store::{ColdStore, ListedObject, StoreError};
 use crate::limits::{
-    STORE_LIST_MS, STORE_REQUEST_MS, STORE_SLOWEST_BYTES_PER_SECOND, STORE_USUAL_OBJECT_BYTES,
+    STORE_LIST_MS, STORE_READS, STORE_REQUEST_MS, STORE_SLOWEST_BYTES_PER_SECOND,
+    STORE_USUAL_OBJECT_BYTES,
 };
 
 /// The most bytes of the object that names the owner.
@@ -46,6 +48,34 @@ async fn counted<T>(
     answer
 }
 
+/// Reads until `check` accepts the bytes. They may be damaged on their way, so the object itself counts as damaged only if two
+/// reads in a row return the same wrong bytes.
+async fn read_checked<T, R: Future<Output = Result<Bytes, StoreError>>>(
+    (name, millis): (&str, u64),
+    read: impl Fn() -> R,
+    check: impl Fn(Bytes) -> Option<T>,
+) -> Result<T, StoreError> {
+    let mut before = None;
+    for _ in 0..STORE_READS {
+        let mut wrong = None;
+        let checked = counted("get", millis, async {
+            let bytes = read().await?;
+            check(bytes.clone()).ok_or_else(|| {
+                wrong = Some(xxh3_64(&bytes));
+                StoreError::WrongBytes(name.to_owned())
+            })
+        });
+        let checked = checked.await;
+        if wrong.is_none() || wrong == before {
+            return checked;
+        }
+        before = wrong;
+    }
+    Err(StoreError::Failed(format!(
+        "each read of the object `{name}` returns other wrong bytes: check the network and proxies between this node and the store"
+    )))
+}
+
 impl Store {
     /// Writes an object, reads it back, and compares.
     pub async fn put_verified(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
@@ -59,29 +89,44 @@ impl Store {
 
     /// Reads a whole object of at most `most_bytes`.
     pub async fn get(&self, name: &str, most_bytes: u64) -> Result<Bytes, StoreError> {
-        counted(
-            "get",
-            deadline_ms(most_bytes.min(STORE_USUAL_OBJECT_BYTES)),
-            self.0.get(name, most_bytes),
-        )
-        .await
+        self.get_checked(name, most_bytes, Some).await
+    }
+
+    async fn get_checked<T>(
+        &self,
+        name: &str,
+        most_bytes: u64,
+        check: impl Fn(Bytes) -> Option<T>,
+    ) -> Result<T, StoreError> {
+        let millis = deadline_ms(most_bytes.min(STORE_USUAL_OBJECT_BYTES));
+        read_checked((name, millis), || self.0.get(name, most_bytes), check).await
+    }
+
+    /// Reads and decodes a document. Damage is [`StoreError::WrongBytes`], so the inner error is another one.
+    pub async fn get_decoded<T>(
+        &self,
+        name: &str,
+        most_bytes: u64,
+        decode: impl Fn(&[u8]) -> Result<T, ArchiveError>,
+    ) -> Result<Result<T, ArchiveError>, StoreError> {
+        let check = |bytes: Bytes| match decode(&bytes) {
+            Err(ArchiveError::Damaged(_)) => None,
+            decoded => Some(decoded),
+        };
+        self.get_checked(name, most_bytes, check).await
     }
 
     /// Reads an object of an archive, and verifies it by the hash in its name.
     pub async fn get_verified(&self, name: &str, bytes: u64) -> Result<Bytes, StoreError> {
-        let content = Some(self.get(name, bytes).await?);
-        let content = content.filter(|content| names::is_content(name, content));
-        content.ok_or_else(|| StoreError::WrongBytes(name.to_owned()))
+        let check = |content: Bytes| names::is_content(name, &content).then_some(content);
+        self.get_checked(name, bytes, check).await
     }
 
     /// Reads and verifies the pieces of a request.
     pub async fn read(&self, request: &Request) -> Result<Vec<Bytes>, StoreError> {
-        let read = async {
-            let bytes = self.0.get_range(&request.object, request.range.clone());
-            let pieces = request.split(bytes.await?);
-            pieces.ok_or_else(|| StoreError::WrongBytes(request.object.clone()))
-        };
-        counted("get", deadline_ms(request.bytes()), read).await
+        let (name, millis) = (request.object.as_str(), deadline_ms(request.bytes()));
+        let read = || self.0.get_range(name, request.range.clone());
+        read_checked((name, millis), read, |bytes| request.split(bytes)).await
     }
 
     /// The objects in a folder and below it, sorted by name.
@@ -129,5 +174,35 @@ impl Store {
     pub async fn set_owner(&self, cluster_id: u64) -> Result<(), StoreError> {
         let text = format!("{cluster_id:016x}\n");
         self.put_verified(names::OWNER, text.into()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Reads an object whose right bytes are `right`. Also returns the number of answers that were not asked for.
+    async fn read(answers: &[&'static str]) -> (Result<(), StoreError>, usize) {
+        let left = RefCell::new(answers.iter());
+        let read = || std::future::ready(Ok(Bytes::from(*left.borrow_mut().next().unwrap())));
+        let check = |bytes: Bytes| (bytes == "right").then_some(());
+        let outcome = read_checked(("object", 1_000), read, check).await;
+        (outcome, left.into_inner().len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_same_wrong_bytes_twice_are_damage_in_the_store() {
+        let damaged = Err(StoreError::WrongBytes("object".to_owned()));
+        assert_eq!(read(&["right", "right"]).await, (Ok(()), 1));
+        assert_eq!(read(&["rigxt", "rig", "right"]).await, (Ok(()), 0));
+        assert_eq!(
+            read(&["rigxt", "rigxt", "rigxt"]).await,
+            (damaged.clone(), 1)
+        );
+        assert_eq!(read(&["rig", "rigxt", "rigxt"]).await, (damaged, 0));
+        let (unsteady, _) = read(&["rig", "rigxt", "xight"]).await;
+        assert!(matches!(unsteady, Err(StoreError::Failed(_))));
     }
 }
