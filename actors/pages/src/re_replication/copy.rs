@@ -1,4 +1,5 @@
-//! One copy from one holder: of a bucket, and perhaps of the [`OtherHour`] after it. It fetches the next part while it stores the one before.
+//! One copy from one holder: of a bucket, and then of its [`OtherHour`] if it has one. It fetches the next part while it stores
+//! the one before.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -166,8 +167,11 @@ impl ActiveCopy {
             Err(error @ TransferError::NoMemory) => self.wait(COPY_RETRY_MS, error)?,
             // To begin a large block again after each hiccup of its holder might never end.
             Err(error @ (TransferError::Refused(_) | TransferError::Link(_)))
-                if self.can_resume() && !state.is_down(self.job.from) =>
+                if !state.is_down(self.job.from) =>
             {
+                if !self.resume() {
+                    return Err(error);
+                }
                 self.wait(COPY_RESUME_MS, error)?;
             }
             Err(error) => return Err(error),
@@ -175,8 +179,16 @@ impl ActiveCopy {
         Ok(bytes)
     }
 
-    fn can_resume(&self) -> bool {
-        self.fetcher.can_resume() || (self.is_at_other_hour && !self.fetcher.has_begun())
+    /// Whether it goes on after a failed request. In the other hour it always does, but the node becomes a holder of that only
+    /// if it would notice a replaced block.
+    fn resume(&mut self) -> bool {
+        let Some(other) = self.other_hour.as_mut().filter(|_| self.is_at_other_hour) else {
+            return self.fetcher.can_resume();
+        };
+        if self.fetcher.has_begun() && !self.fetcher.can_resume() {
+            other.lacking.keys.clear();
+        }
+        true
     }
 
     fn has_stalled(&self) -> bool {
