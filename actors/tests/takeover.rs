@@ -360,9 +360,13 @@ async fn the_golden_settings_found_a_cluster() {
     );
     let store = cluster.stores.at(URL);
     let owner = (names::OWNER, b"00000000000000ff\n".to_vec());
-    let objects = [owner, (names::SETTINGS, golden)];
+    let objects = [owner, (names::SETTINGS, golden[1..].to_vec())];
     let objects = objects.map(|(name, bytes)| (name.to_owned(), bytes.into()));
     store.objects.lock().extend(objects);
+    let refused = refusal(&cluster, 7, TAKE_OVER).await;
+    assert!(refused.contains("`settings`") && refused.contains("put it back"));
+    let intact = (names::SETTINGS.to_owned(), golden.into());
+    store.objects.lock().extend([intact]);
     let node = from_cold(&cluster, 7, TAKE_OVER).await.node;
     assert_ne!(node.cluster().policy.yaml, KEEP_ALL_POLICY);
     // The new cluster writes the settings that it has got, and its revisions need a newer link version.

@@ -141,11 +141,17 @@ impl Founding {
         };
         let owner = store.owner().await.map_err(failed)?;
         let owner = owner.ok_or_else(|| lacks(names::OWNER))?;
-        let bytes = match store.get(names::SETTINGS, MAX_DOCUMENT_BYTES).await {
+        let decode = |bytes: &[u8]| Ok((SavedSettings::decode(bytes)?, bytes.to_vec()));
+        let read = store.get_decoded(names::SETTINGS, MAX_DOCUMENT_BYTES, decode);
+        let (settings, bytes) = match read.await {
             Err(StoreError::NotFound(_)) => return Err(lacks(names::SETTINGS)),
-            bytes => bytes.map_err(failed)?,
+            Err(StoreError::WrongBytes(name)) => {
+                return Err(failed(format!(
+                    "the object `{name}` of {url} is damaged, and only it tells the shard of each trace: put it back from a copy or an older version of the bucket. If the old cluster or a backup of it can run, that writes the object again"
+                )));
+            }
+            decoded => decoded.map_err(failed)?.map_err(failed)?,
         };
-        let settings = SavedSettings::decode(&bytes).map_err(failed)?;
         check_version(&settings)?;
         // A new machine with a wrong year would otherwise delete every archive.
         if let Some(hour) = trusted_hour(&store, options.bucket_nanos)

@@ -13,7 +13,7 @@ use spandrel_api::time::{format_instant, now, parse_time};
 use super::scope::{SHOW_TENANT, Scope};
 use super::{answer, connect, print_json};
 use crate::cli::ClientArgs;
-use crate::output::warn;
+use crate::output::{remark, warn};
 use crate::progress::ProgressLine;
 use crate::waterfall::escape;
 
@@ -224,6 +224,9 @@ async fn verify(args: &ClientArgs) -> anyhow::Result<()> {
         status.lost_archives, status.archives
     );
     answer(args, &status, &text)?;
+    let scope =
+        "this compares names and sizes; wrong bytes within an object show when a query reads them";
+    remark("note", &[scope.to_owned()]);
     ensure!(status.lost_archives == 0, "the store is not whole");
     Ok(())
 }
