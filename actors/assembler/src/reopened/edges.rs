@@ -47,6 +47,10 @@ impl Edges {
         &self.facts
     }
 
+    pub(super) fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.rows.iter().map(|row| row.hash())
+    }
+
     pub(super) fn add(&mut self, named: &Named<'_>, now: UnixNanos) {
         self.push(
             Row::new(named.span.span_id, named.span.hash, NO_CLASS),
@@ -82,7 +86,7 @@ impl Edges {
         let Some(&(_, since)) = left.waiting.back() else {
             return self.assume_counted();
         };
-        let hashes = BTreeSet::from_iter(left.rows.iter().map(|row| row.hash()));
+        let hashes = BTreeSet::from_iter(left.hashes());
         let read = self.rows.iter().copied().zip(self.facts.iter().copied());
         (self.rows, self.facts) = read
             .filter(|(row, _)| !hashes.contains(&row.hash()))

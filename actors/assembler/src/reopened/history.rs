@@ -17,6 +17,8 @@ pub struct History {
     pub is_cut: bool,
     hashes: HashSet<u64, FixedState>,
     pub(super) edges: Edges,
+    /// The spans that only the edges have: an entry has left them, and they were not read.
+    only_in_edges: HashSet<u64, FixedState>,
     /// Spans that a verdict or a summary counts, and that cannot be read.
     unread: u32,
     errors: u32,
@@ -73,7 +75,19 @@ impl History {
     /// Its memory in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.hashes.allocation_size() + self.edges.memory_bytes()
+        self.hashes.allocation_size()
+            + self.only_in_edges.allocation_size()
+            + self.edges.memory_bytes()
+    }
+
+    /// Takes it that the spans which were read are counted, except for those that an entry has left to count.
+    pub(super) fn assume_counted_except(&mut self, left: &Edges) {
+        self.edges.assume_counted_except(left);
+        let unread = self
+            .edges
+            .hashes()
+            .filter(|hash| !self.hashes.contains(hash));
+        self.only_in_edges.extend(unread);
     }
 
     /// Makes the facts of some of its spans those of all.
@@ -85,7 +99,7 @@ impl History {
         facts.upstream = Upstream::of_trace(facts.upstream, self.upstream);
     }
 
-    /// Adds the figures of a span. Returns false if it has the span already.
+    /// Adds the figures of a span. Returns false if the edges have the span already.
     pub(super) fn insert(&mut self, named: &Named<'_>) -> bool {
         let span = named.span;
         if !self.hashes.insert(span.hash) {
@@ -98,6 +112,6 @@ impl History {
         }
         self.errors += u32::from(named.facts.is_error());
         self.bytes += u64::from(span.span.len);
-        true
+        !self.only_in_edges.remove(&span.hash)
     }
 }

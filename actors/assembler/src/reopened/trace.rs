@@ -152,7 +152,7 @@ impl ReopenedTrace {
                 .filter(|span| span.parent != 0 || !matches!(span.role, Role::Work | Role::Serve));
             self.unread_since = related.map(|span| span.at.minute.start()).min();
         }
-        self.history.edges.assume_counted_except(&left);
+        self.history.assume_counted_except(&left);
         for (span, arrival) in held {
             self.text_bytes -= span.text_bytes();
             self.add(&span.named(), arrival, counter);

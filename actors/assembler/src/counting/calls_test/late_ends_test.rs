@@ -273,3 +273,23 @@ fn a_parent_id_that_two_services_have_names_no_caller() {
         );
     }
 }
+
+/// The history of a forced settling leaves out the entry's own records.
+#[test]
+fn a_call_counts_once_if_a_resync_repeats_it_while_its_history_is_read() {
+    let (mut shard, server) = (CountingShard::new(), [sent(3, 2, "pay", Server)]);
+    shard.apply(&server, true);
+    let state = &mut shard.shard.state;
+    state.discard(Lsn(0), Lsn(0));
+    let [request] = <[_; 1]>::try_from(state.take_reopened()).unwrap();
+
+    shard.apply(&server, false);
+    let callers = [sent(1, 0, "shop", Internal), sent(2, 1, "shop", Client)];
+    shard.apply(&callers, true);
+    let history = History::default();
+    (shard.shard).step(|state, step, effects| state.resume(&request, history, step, effects));
+    shard.wait(IDLE_SECONDS);
+
+    let expected: Sums = [("shop > pay".into(), (1, 0, 3))].into();
+    assert_eq!(map_of([&mut shard]), expected);
+}
