@@ -11,6 +11,7 @@ use crate::query::{
     Aggregate, Expression, Join, Metrics, MetricsQuery, Spansets, Statement, Value,
 };
 
+const MISSING_BRACES: &str = "conditions stand in braces, as in { status = error }";
 const AGGREGATES_ALONE: &str = "an aggregate is compared with a constant, as in count() > 2 or avg(duration) > 1s; \
      for several, write one stage each";
 
@@ -57,7 +58,11 @@ impl Parser<'_> {
             Kind::End => Err(self.error_here("the query is empty; {} matches every span")),
             Kind::Word if is_stage || first == "inf" => Ok(()),
             Kind::Word | Kind::Attribute(..) | Kind::EveryAttribute | Kind::Text(_) => {
-                let condition = advice::shortened(self.text.trim());
+                let condition = self.text.trim();
+                if super::parse(&format!("{{ {condition} }}")).is_err() {
+                    return Err(self.error_here(MISSING_BRACES));
+                }
+                let condition = advice::shortened(condition);
                 Err(self.error_here(format!("conditions stand in braces: {{ {condition} }}")))
             }
             _ => Ok(()),
@@ -208,7 +213,7 @@ impl Parser<'_> {
         } else if words::meaning(words::INTRINSICS, word).is_some()
             || words::meaning(words::CONSTANTS, word).is_some()
         {
-            "conditions stand in braces, as in { status = error }".to_owned()
+            MISSING_BRACES.to_owned()
         } else {
             advice::for_stage(word)
         })

@@ -34,6 +34,8 @@ fn habits_of_other_languages_get_advice() {
         ("{ .a in (1, 2) }", "in", "=~"),
         ("{ .a = null }", "null", "write nil"),
         ("status = error", "status", "{ status = error }"),
+        ("duration > 1s", "duration", "{ duration > 1s }"),
+        ("service=bill", "service", "as in { status = error }"),
         ("{ status = error", "", r#""}""#),
         ("", "", "{} matches"),
         (
