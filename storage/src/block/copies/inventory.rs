@@ -1,5 +1,5 @@
-//! Counts what a block holds, so that two nodes can compare it without reading each other's pages, and repairs a
-//! difference.
+//! Counts what a block holds, so that two nodes can compare it without reading each other's pages, and exports the
+//! traces that differ.
 //!
 //! All nodes must count alike. A trace counts its distinct spans: XXH3-64 of each span message, then the sum modulo
 //! 2^64 of XXH3-64 of these hashes (8 bytes, little-endian), seeded with XXH3-64 of the trace id. The traces of a
@@ -14,18 +14,17 @@ use std::ops::ControlFlow;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::damaged::fragments_on;
 use super::export::{BlockExport, ExportBuilder, PagePlace, tenant_name};
-use crate::block::error::{BlockError, KeyOrder, panic_as_damage};
+use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::limits::{EXPORT_PAGES, INVENTORY_SLICES};
-use crate::block::locators::{self, Changes};
-use crate::block::open_files::Purpose;
+use crate::block::locators;
 use crate::block::read::stored_page;
-use crate::block::read::stored_page::{page_error, read_resource, remove_chunks};
-use crate::block::schema::{BOUNDS, CHUNKS, PAGES, RESOURCES, locator_key};
+use crate::block::read::stored_page::{page_error, read_resource};
+use crate::block::schema::{PAGES, RESOURCES, locator_key};
 use crate::block::store::BlockStore;
-use crate::block::write::commit;
-use crate::page::{CorruptPage, FragmentHead, PageError, PageReader, PlacedFragment};
+use crate::page::{CorruptPage, FragmentHead, PageBytes, PageError, PageReader, PlacedFragment};
 
 /// Identifies a set of distinct spans, whatever their order and pages: their number, and the sum of their hashes
 /// over trace id and span.
@@ -74,7 +73,7 @@ impl Slice {
 pub struct Inventory {
     /// By slice, without empty ones.
     pub tallies: BTreeMap<Slice, Tally>,
-    /// Pages that cannot be read completely.
+    /// Pages that cannot be read completely, or that the list of pages lacks.
     pub damaged: BTreeSet<PagePlace>,
     /// Number of spans read.
     pub spans_read: u64,
@@ -191,80 +190,6 @@ impl BlockStore {
         })
     }
 
-    /// Removes a damaged page from a block in one durable transaction, if other pages have all spans of its traces:
-    /// as many as their newest summaries state. Returns false when the page was kept.
-    ///
-    /// # Errors
-    /// When the block cannot be read. After an error of the disk or the database the process must stop.
-    pub fn remove_damaged_page(
-        &self,
-        bucket: Bucket,
-        place: PagePlace,
-    ) -> Result<bool, BlockError> {
-        panic_as_damage(|| {
-            let file = self.file(bucket)?;
-            // Locked before reading, because a seal moves fragments between pages.
-            let _writer = file.lock()?;
-            let database = self.open.get(bucket, &file.path, Purpose::Write)?;
-            let view = file.view(&self.open)?;
-            match count_page(&view, bucket, place) {
-                Ok(_) => return Ok(false),
-                Err(error) if !is_damaged(&error) => return Err(error),
-                Err(_) => {}
-            }
-            let PagePlace { tenant, page } = place;
-            let named = fragments_on(&view, &BTreeSet::from([place]))?;
-            for (_, shard, trace, _) in &named {
-                if !self.is_on_other_pages(&view, bucket, (tenant, *shard, *trace), page)? {
-                    return Ok(false);
-                }
-            }
-            let transaction = commit::begin(&database)?;
-            let removed = named.into_iter().map(|(tenant, shard, trace, fragment)| {
-                (locator_key(tenant, shard, trace, fragment), None)
-            });
-            self.change_locators(view, &transaction, &Changes::from_iter(removed))?;
-            let mut meta = commit::get_meta(&transaction)?;
-            {
-                let mut chunks = transaction.open_table(CHUNKS)?;
-                remove_chunks(&mut chunks, (tenant, page))?;
-                transaction.open_table(BOUNDS)?.remove((tenant, page))?;
-                if let Some(row) = transaction.open_table(PAGES)?.remove((tenant, page))? {
-                    meta.spans = meta.spans.saturating_sub(u64::from(row.value().0));
-                }
-            }
-            commit::put_meta(&transaction, &meta)?;
-            transaction.commit()?;
-            file.set_meta(meta);
-            Ok(true)
-        })
-    }
-
-    /// Whether pages other than `page` have all spans of a trace.
-    fn is_on_other_pages(
-        &self,
-        view: &View,
-        bucket: Bucket,
-        key: (u16, ShardId, TraceId),
-        page: u64,
-    ) -> Result<bool, BlockError> {
-        let fragments = view.locators()?.of_trace(key)?.into_iter();
-        let with_summary = fragments.filter(|(_, located)| located.sequence > 0);
-        let Some((_, newest)) = with_summary.max_by_key(|(fragment, _)| fragment.age()) else {
-            return Ok(false);
-        };
-        match self.summary_at(bucket, newest.sequence) {
-            Ok(summary) => {
-                let (tenant, shard, trace) = key;
-                let tallies = count_traces(view, bucket, tenant, &[(shard, trace)], Some(page))?;
-                let tally = tallies.first().copied().unwrap_or_default();
-                Ok(tally.spans >= u64::from(summary.span_count))
-            }
-            Err(error) if !error.is_damage() => Err(error),
-            Err(_) => Ok(false),
-        }
-    }
-
     /// Like [`BlockStore::export`], for selected traces, from pages after `after`. Exports all readable data.
     ///
     /// # Errors
@@ -315,7 +240,7 @@ impl BlockStore {
 }
 
 /// True when stored bytes are damaged. A read that failed for another reason may succeed next time.
-fn is_damaged(error: &BlockError) -> bool {
+pub(super) fn is_damaged(error: &BlockError) -> bool {
     matches!(
         error,
         BlockError::Corrupt { .. }
@@ -366,14 +291,21 @@ pub(super) fn count_pages(
     Ok(None)
 }
 
+/// A page that the list of pages lacks counts as damaged, because no copy or archive would have its spans.
+fn listed_page(view: &View, place: PagePlace) -> Result<impl PageBytes + use<>, BlockError> {
+    let row = view.table(PAGES)?.get((place.tenant, place.page))?;
+    row.ok_or_else(|| corrupt("list of pages"))?;
+    stored_page(view, place.tenant, place.page)
+}
+
 /// The traces whose first fragment is on a page, with all of their spans.
-fn count_page(
+pub(super) fn count_page(
     view: &View,
     bucket: Bucket,
     place: PagePlace,
 ) -> Result<Vec<(ShardId, TraceId, Tally)>, BlockError> {
     let failed = page_error(bucket, place.page);
-    let source = stored_page(view, place.tenant, place.page)?;
+    let source = listed_page(view, place)?;
     let mut reader = PageReader::open(&source).map_err(&failed)?;
     let resources = view.table(RESOURCES)?;
     for &hash in reader.contexts().map_err(&failed)? {
@@ -409,7 +341,8 @@ fn count_traces_of_damaged_pages(
 ) -> Result<(), BlockError> {
     let mut name: Option<(u16, TenantId)> = None;
     let mut last = None;
-    for (tenant, shard, trace, fragment) in fragments_on(view, &inventory.damaged)? {
+    for (tenant, shard, trace, fragment) in fragments_on(view, &mut inventory.damaged)?.into_keys()
+    {
         let key = (tenant, shard, trace);
         let first = view
             .locators()?
@@ -434,26 +367,9 @@ fn count_traces_of_damaged_pages(
     Ok(())
 }
 
-/// The fragments on some pages according to the locator, whether or not the pages can be read.
-fn fragments_on(
-    view: &View,
-    places: &BTreeSet<PagePlace>,
-) -> Result<Vec<(u16, ShardId, TraceId, Lsn)>, BlockError> {
-    let mut found = Vec::new();
-    view.locators()?
-        .visit_all(|(tenant, shard, trace), fragment, located| {
-            let page = locators::decode(located)?.page;
-            if places.contains(&PagePlace { tenant, page }) {
-                found.push((tenant, shard, trace, fragment));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-    Ok(found)
-}
-
 /// The spans of each trace in all readable fragments, except those on the page `except`. Each page is decompressed
 /// once.
-fn count_traces(
+pub(super) fn count_traces(
     view: &View,
     bucket: Bucket,
     tenant: u16,
@@ -504,7 +420,7 @@ fn read_hashes(
     wanted: &BTreeMap<FragmentKey, usize>,
 ) -> Result<Vec<(usize, Vec<u64>)>, BlockError> {
     let failed = page_error(bucket, place.page);
-    let source = stored_page(view, place.tenant, place.page)?;
+    let source = listed_page(view, place)?;
     let mut reader = PageReader::open(&source).map_err(&failed)?;
     let mut fragments = reader.fragments().map_err(&failed)?;
     fragments.retain(|fragment| wanted.contains_key(&fragment.head.key()));

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TraceId};
 
-use crate::block::block_test::{DIR, open, page, summary, tenant, trace};
+use crate::block::block_test::{DIR, fetch, open, page, spans, summary, tenant, trace};
+use crate::block::open_files::Purpose;
+use crate::block::schema::PAGES;
 use crate::block::*;
 use crate::disk::{Disk, SimulatedDisk};
 
@@ -225,6 +228,48 @@ fn a_copy_replaces_a_damaged_one() {
     for number in (3..40).step_by(8) {
         let summary = second.summary_of(&tenant("a"), shard(number), trace(number));
         assert_eq!(summary.unwrap().unwrap().span_count, 3);
+    }
+}
+
+/// The row of a page had a damaged key. Repair removed it as a page without traces, and the archive of the block then lacked
+/// spans that its count included.
+#[test]
+fn a_page_that_is_listed_under_a_damaged_key_is_stored_again() {
+    for (tenant, page) in [(0, 131), (1, 3)] {
+        let (first, second) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
+        let (first, second) = (open(&first, 1), open(&second, 1));
+        for store in [&first, &second] {
+            for (name, numbers) in [("a", 0..9), ("a", 9..20), ("a", 20..30), ("b", 30..40)] {
+                store.commit(&write(name, numbers)).unwrap();
+            }
+        }
+        let path = &second.file(BUCKET).unwrap().path;
+        let database = second.open.get(BUCKET, path, Purpose::Write).unwrap();
+        let transaction = database.begin_write().unwrap();
+        let mut pages = transaction.open_table(PAGES).unwrap();
+        let row = pages.remove((0, 3)).unwrap().unwrap().value();
+        pages.insert((tenant, page), row).unwrap();
+        drop(pages);
+        transaction.commit().unwrap();
+        drop(database);
+
+        let (real, listed) = (PagePlace { tenant: 0, page: 3 }, PagePlace { tenant, page });
+        let with_damage = inventory(&second);
+        assert_eq!(with_damage.damaged, BTreeSet::from([real, listed]));
+        assert_eq!(with_damage.spans_read, 90);
+        let rewrite = BlockRewrite::new(&second, (BUCKET, Path::new("/draft")), Arc::default());
+        let rewritten = rewrite.unwrap().finish(&second, &|| {});
+        assert!(rewritten.unwrap_err().is_damage());
+        assert!(second.remove_damaged_page(BUCKET, listed).unwrap());
+
+        assert_eq!(inventory(&second), inventory(&first));
+        let copy = open(&SimulatedDisk::new(3), 1);
+        let all = second.export(BUCKET, &|_| true, NodeId(5), PagePlace::default());
+        copy.commit(&all.unwrap().write.unwrap()).unwrap();
+        for number in 0..30 {
+            assert_eq!(fetch(&copy, "a", number), spans(number));
+        }
+        FrozenBlock::new(Arc::new(second), BUCKET).unwrap();
     }
 }
 

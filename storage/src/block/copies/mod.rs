@@ -1,5 +1,6 @@
 //! Compares a block with its copies on other nodes, and exports the fragments that they or the archives lack.
 
+pub(crate) mod damaged;
 pub(crate) mod export;
 #[cfg(test)]
 mod export_test;

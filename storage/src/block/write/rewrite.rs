@@ -3,7 +3,6 @@
 //! the old block is used again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,11 +13,11 @@ use spandrel_model::tenancy::ErasedTraces;
 
 use super::commit::BlockWrite;
 use crate::block::continued::continued_in;
-use crate::block::copies::export::{tenant_name, whole_page};
+use crate::block::copies::damaged::fragments_on;
+use crate::block::copies::export::{PagePlace, tenant_name, whole_page};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
 use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES};
-use crate::block::locators::decode;
 use crate::block::schema::{PAGES, TENANTS, locator_key};
 use crate::block::store::{BlockOptions, BlockStore};
 use crate::page::EncodedPage;
@@ -277,10 +276,11 @@ fn page_in_use(
         Err(error) if error.is_damage() => error,
         read => return read.map(Some),
     };
-    let mut is_used = false;
-    view.locators()?.visit_all(|(tenant, ..), _, located| {
-        is_used |= (tenant, decode(located)?.page) == place;
-        Ok(ControlFlow::Continue(()))
-    })?;
-    if is_used { Err(damage) } else { Ok(None) }
+    let (tenant, page) = place;
+    let named = fragments_on(view, &mut BTreeSet::from([PagePlace { tenant, page }]))?;
+    if named.is_empty() {
+        Ok(None)
+    } else {
+        Err(damage)
+    }
 }
