@@ -300,6 +300,29 @@ fn a_replica_that_knows_a_drop_recognises_repeated_late_spans() {
     assert_eq!(join(false), None);
 }
 
+/// A replica that joined got a late span, and then a drop that was made before the span was repeated. It took the span for the
+/// whole trace, so its own drop had the times of that span, and searches showed them.
+#[test]
+fn a_drop_tells_a_joining_replica_that_it_lacks_earlier_spans() {
+    let mut primary = TestShard::new(ERRORS_ONLY);
+    let mut root = span(1, 0);
+    root.duration_ms += 500;
+    primary.send(1, &[root]);
+    primary.wait(20);
+    let dropped = primary.commit();
+
+    let mut replica = TestShard::new(ERRORS_ONLY);
+    replica.next_lsn = primary.next_lsn;
+    replica.send_as(Arrival::Repeated, 1, &[span(2, 1)]);
+    replica.effects.verdicts.clone_from(&dropped);
+    replica.commit();
+    replica.wait(20);
+
+    let extended = replica.commit();
+    assert_eq!(extended[0].span_count, 2);
+    assert_eq!(extended[0].end, dropped[0].end);
+}
+
 /// The journal of a follower is ahead of its shards. A shard found there the verdict about spans that it had still to
 /// apply, and took these spans for late ones. An entry with only late spans is partial. For this reason followers
 /// refused a quarter of the pages of their primaries, for one such trace each.

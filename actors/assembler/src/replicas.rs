@@ -66,7 +66,6 @@ impl ShardState {
             })
         };
         let new: Vec<VerdictRecord> = records.iter().filter(is_new).cloned().collect();
-        new.iter().for_each(|record| self.note_partial(record));
         self.verdicts_committed(lsn, &new, step, effects);
     }
 
@@ -82,18 +81,6 @@ impl ShardState {
         let is_newer = |known: &VerdictRecord| known.input_lsn < drop.input_lsn;
         if known.as_deref().is_none_or(is_newer) {
             self.set_phase(slot, Phase::Unconfirmed(Some(Box::new(drop.clone()))));
-        }
-    }
-
-    /// Marks an entry as partial if it cannot have all spans that the verdict includes: a resync may have repeated only
-    /// the late ones.
-    fn note_partial(&mut self, record: &VerdictRecord) {
-        let slot = self.find(&record.tenant, record.trace_id);
-        if let Some(entry) = slot.and_then(|slot| self.slots[slot as usize].as_mut()) {
-            let is_whole = entry.span_count() >= record.span_count
-                && entry.earliest() <= record.start
-                && entry.end >= record.end;
-            entry.partial |= !is_whole;
         }
     }
 

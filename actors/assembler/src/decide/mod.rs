@@ -410,9 +410,13 @@ impl ShardState {
                 (None, Verdict::Keep) => self.insert_dropped(record.clone(), step),
                 (None, Verdict::Drop) => continue,
             };
-            let Some(entry) = self.slots[slot as usize].as_ref() else {
+            let Some(entry) = self.slots[slot as usize].as_mut() else {
                 continue;
             };
+            // A resync may have repeated only the late spans.
+            entry.partial |= entry.span_count() < record.span_count
+                || entry.earliest() > record.start
+                || entry.end < record.end;
             let is_doubted = entry.is_doubted
                 || (self.reopened.is_on && entry.dropped_by().is_some_and(may_continue_drop));
             let has_later_spans = entry
