@@ -121,6 +121,34 @@ async fn a_lost_block_comes_back_with_the_spans_that_other_holders_have_in_the_o
     }
 }
 
+/// Damages the magic number of each page in a block.
+fn damage_block(cluster: &Cluster, node: u64, bucket: u32) {
+    let file = format!("blocks/bucket-{bucket}.block");
+    let path = cluster.data_dir(node).join(file);
+    let mut bytes = std::fs::read(&path).unwrap();
+    let pages = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"SPPG")));
+    assert!(!pages.is_empty());
+    pages.into_iter().for_each(|at| bytes[at] ^= 1);
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_turns_to_the_holder_that_gives_both_hours() {
+    for damaged in [1, 2] {
+        let cluster = Cluster::new();
+        let first = store_differently(&cluster, &[3]).await;
+        let file = format!("blocks/bucket-{first}.block");
+        std::fs::remove_file(cluster.data_dir(3).join(file)).unwrap();
+        damage_block(&cluster, damaged, first + 1);
+
+        let nodes = restart_all(&cluster).await;
+        pass(200).await;
+
+        assert_has_late_spans(&nodes[2], &format!("damage on {damaged}")).await;
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_further_replica_gets_the_spans_that_holders_have_in_different_hours() {
     for early in 1..=3 {

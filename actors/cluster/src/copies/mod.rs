@@ -164,8 +164,16 @@ impl CopyPlanner<'_> {
 
     /// How many (bucket, shard, term) node `me` has yet to copy, for either reason.
     pub fn count_left(&self, me: NodeId, is_older: &dyn Fn(NodeId) -> bool) -> usize {
-        let pieces = self.lacking_on(me).chain(self.rest_of_cells(me, is_older));
+        let pieces = self.wanted_by(me, is_older);
         BTreeSet::from_iter(pieces.map(|(bucket, key, _)| (bucket, key))).len()
+    }
+
+    fn wanted_by<'s>(
+        &'s self,
+        me: NodeId,
+        is_older: &'s dyn Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = Piece<'s>> {
+        self.lacking_on(me).chain(self.rest_of_cells(me, is_older))
     }
 
     /// The next data that node `me` needs to hold a whole cell, because one node must count all terms of a cell. Nodes

@@ -13,7 +13,7 @@ use spandrel_raft::limits::MAX_HOLDER_CHANGES;
 use super::{CopyJob, CopyPlanner};
 use crate::withdrawal::held_by;
 
-/// What a copy of one of the last two hours also fetches.
+/// The data that a copy of one of the last two hours also fetches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OtherHour {
     /// The same shards from the same holder.
@@ -31,7 +31,7 @@ pub fn paired_with(bucket: Bucket, now: Bucket) -> Option<Bucket> {
 }
 
 impl CopyPlanner<'_> {
-    /// What node `me` must fetch with a job during the hour `now`.
+    /// The data that node `me` must fetch with a job during the hour `now`.
     pub fn other_hour(
         &self,
         me: NodeId,
@@ -44,7 +44,7 @@ impl CopyPlanner<'_> {
         let held = held_by(self.state, job.from, bucket).map(|(key, _)| key);
         let held = held.filter(|key| shards.contains(&key.shard) && self.has_ended(*key));
         let fetched = BTreeSet::from_iter(held.take(MAX_HOLDER_CHANGES));
-        let wanted = self.lacking_on(me).chain(self.rest_of_cells(me, is_older));
+        let wanted = self.wanted_by(me, is_older);
         let lacking = wanted.filter(|(of, key, _)| *of == bucket && fetched.contains(key));
         let lacking = BTreeSet::from_iter(lacking.map(|(_, key, _)| key));
         let from = job.from;

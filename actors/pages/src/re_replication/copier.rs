@@ -22,7 +22,9 @@ use super::lost_blocks::LostBlocks;
 use super::progress::Progress;
 use crate::anti_entropy::InventoryCache;
 use crate::error::TransferError;
-use crate::limits::{COPY_RETRY_MS, COPY_TICK_MS, LOST_AFTER_MS, MIN_COPIES_AT_ONCE};
+use crate::limits::{
+    COPY_PATIENCE_MS, COPY_RETRY_MS, COPY_TICK_MS, LOST_AFTER_MS, MIN_COPIES_AT_ONCE,
+};
 use crate::moves::{Giver, Taker, Taking};
 
 pub(crate) enum CopierMessage {
@@ -53,6 +55,9 @@ pub(crate) struct CopierState {
     down_since: BTreeMap<NodeId, Instant>,
     /// Holders that have refused a bucket, and the time until which they are not queried for it.
     refused_until: BTreeMap<(Bucket, NodeId), Instant>,
+    /// Holders that have given a bucket but not its other hour. They are asked for the bucket alone, once the other holders
+    /// have had their turn.
+    without_other_hour: BTreeSet<(Bucket, NodeId)>,
     active: Vec<ActiveCopy>,
     /// The time of the next search for copies, unless one ends earlier.
     plan_at: Instant,
@@ -81,6 +86,7 @@ impl Actor for Copier {
             arguments,
             down_since: BTreeMap::new(),
             refused_until: BTreeMap::new(),
+            without_other_hour: BTreeSet::new(),
             active: Vec::new(),
             plan_at: Instant::now(),
             progress: None,
@@ -94,7 +100,10 @@ impl Actor for Copier {
         state: &mut CopierState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            CopierMessage::Retry => state.refused_until.clear(),
+            CopierMessage::Retry => {
+                let waiting = &state.without_other_hour;
+                state.refused_until.retain(|key, _| waiting.contains(key));
+            }
             CopierMessage::AcceptLoss(buckets, reply) => {
                 drop(reply.send(state.lost_blocks.accept_loss(&buckets).await))
             }
@@ -153,7 +162,13 @@ impl CopierState {
             }
             Err(error) => {
                 tracing::debug!(bucket = bucket.0, from = from.0, %error, "copying stored data failed, will be tried again");
-                let until = Instant::now() + Duration::from_millis(COPY_RETRY_MS);
+                let mut pause = COPY_RETRY_MS;
+                if matches!(error, TransferError::Refused(_)) && copy.is_stuck_at_other_hour() {
+                    tracing::warn!(bucket = bucket.0, from = from.0, %error, "a holder gives only one of the last two hours");
+                    self.without_other_hour.insert((bucket, from));
+                    pause = COPY_PATIENCE_MS;
+                }
+                let until = Instant::now() + Duration::from_millis(pause);
                 self.refused_until.insert((bucket, from), until);
                 self.taker.decline(bucket, from);
             }
@@ -206,12 +221,15 @@ impl CopierState {
             else {
                 break;
             };
+            let is_alone = self.without_other_hour.contains(&(job.bucket, job.from));
             let other_hour = planner.other_hour(me, &job, now, &is_older);
+            let other_hour = other_hour.filter(|_| !is_alone);
             self.active.push(ActiveCopy::new(job, other_hour));
         }
         if left > 0 || !self.active.is_empty() {
             return;
         }
+        self.without_other_hour.clear();
         match self.taker.next().await {
             Taking::Nothing => self.progress = None,
             Taking::Waiting => {}

@@ -94,7 +94,12 @@ impl ActiveCopy {
         }
     }
 
-    /// What it is fetching.
+    /// Whether it has waited for the other hour in vain, for example because that is damaged on the holder.
+    pub(super) fn is_stuck_at_other_hour(&self) -> bool {
+        self.is_at_other_hour && self.has_stalled()
+    }
+
+    /// The job that it is fetching.
     fn current(&self) -> &CopyJob {
         let other = self.other_hour.as_ref().filter(|_| self.is_at_other_hour);
         other.map_or(&self.job, |other| &other.fetched)
@@ -104,17 +109,7 @@ impl ActiveCopy {
         if self.not_before > Instant::now() {
             return Ok(Step::Going(0));
         }
-        let bytes = match self.fetch_and_store(node).await {
-            Ok(bytes) => bytes,
-            // A holder may never give the other hour, for example if that is damaged. The first must still get its copy.
-            Err(TransferError::Refused(reason)) if self.is_at_other_hour && self.has_stalled() => {
-                let (bucket, from) = (self.current().bucket.0, self.job.from.0);
-                tracing::warn!(bucket, from, reason, "a holder does not give this hour");
-                record_as_holder(node, &self.job).await?;
-                return Ok(Step::Done(0));
-            }
-            Err(error) => return Err(error),
-        };
+        let bytes = self.fetch_and_store(node).await?;
         if !self.fetcher.is_finished() || self.fetched.is_some() {
             return Ok(Step::Going(bytes));
         }
@@ -169,26 +164,18 @@ impl ActiveCopy {
             Err(error @ (TransferError::Refused(_) | TransferError::Link(_)))
                 if !state.is_down(self.job.from) =>
             {
-                if !self.resume() {
-                    return Err(error);
+                match self.other_hour.as_mut().filter(|_| self.is_at_other_hour) {
+                    _ if self.fetcher.can_resume() => {}
+                    None => return Err(error),
+                    // It would not notice a replaced block, so the node does not become a holder of this hour.
+                    Some(other) if self.fetcher.has_begun() => other.lacking.keys.clear(),
+                    Some(_) => {}
                 }
                 self.wait(COPY_RESUME_MS, error)?;
             }
             Err(error) => return Err(error),
         }
         Ok(bytes)
-    }
-
-    /// Whether it goes on after a failed request. In the other hour it always does, but the node becomes a holder of that only
-    /// if it would notice a replaced block.
-    fn resume(&mut self) -> bool {
-        let Some(other) = self.other_hour.as_mut().filter(|_| self.is_at_other_hour) else {
-            return self.fetcher.can_resume();
-        };
-        if self.fetcher.has_begun() && !self.fetcher.can_resume() {
-            other.lacking.keys.clear();
-        }
-        true
     }
 
     fn has_stalled(&self) -> bool {
