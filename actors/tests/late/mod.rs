@@ -9,6 +9,7 @@ mod map;
 mod rates;
 mod returned;
 mod twins;
+mod unarchived;
 mod undownloaded;
 mod unheard;
 

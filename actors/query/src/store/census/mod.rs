@@ -28,6 +28,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
 use spandrel_model::predicate::Answer;
 use spandrel_model::survey::{DroppedTraces, SurveyRequest, SurveyedTrace, fingerprint};
+use spandrel_storage::block::BlockInfo;
 
 use self::matches::Matches;
 use self::pages::Method;
@@ -129,10 +130,14 @@ impl Store {
         Ok(task.into_state()?.sink)
     }
 
-    /// If the catalogue lacks the ids of an archive, its traces may count here and again on the coordinator.
-    fn note_unknown_archives(&self) -> Result<(), Gap> {
-        let archives = self.archives()?;
-        if (archives.lacking()?.iter()).any(|id| archives.needed().contains(&id.bucket)) {
+    /// If the catalogue lacks the ids of an archive, its traces may count here and again on the coordinator. And a block of a
+    /// moved hour may have spans that rule a trace out, so that its index does not give it, while its archives match.
+    fn note_unarchived(&self) -> Result<(), Fault> {
+        let (archives, (from, to)) = (self.archives()?, self.starts.clone().into_inner());
+        let is_left = |one: &BlockInfo| one.bucket < archives.buckets.end && one.min_start <= to;
+        if (archives.lacking()?.iter()).any(|id| archives.needed().contains(&id.bucket))
+            || self.blocks(from)?.iter().any(is_left)
+        {
             self.note(Gap::Unarchived);
         }
         Ok(())
@@ -159,7 +164,7 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
             let divided = self
                 .store
                 .step(|store| {
-                    store.note_unknown_archives()?;
+                    store.note_unarchived()?;
                     Ok(store.continued_in_blocks(|_| true, |_, trace| trace.is_divided)?)
                 })
                 .await?;
@@ -203,18 +208,21 @@ impl<Sink: TraceSink> Count<Sink> {
         answer: Answer,
         candidate: impl FnOnce() -> Candidate,
     ) {
+        let is_moved = self
+            .store
+            .archives
+            .get()
+            .is_some_and(|open| bucket < open.buckets.end);
         match answer {
-            Answer::No => {}
+            // Its archives may lack the spans that rule it out.
+            Answer::No if !is_moved => {}
             _ if !self.request.plan.admits_id(trace.trace_id) => {}
             _ if self.is_archived(trace.trace_id, trace.start, bucket) => {
-                if self
-                    .store
-                    .archives()
-                    .is_ok_and(|open| bucket < open.buckets.end)
-                {
+                if is_moved {
                     self.store.note(Gap::Unarchived);
                 }
             }
+            Answer::No => {}
             Answer::Yes => self.sink.add_matching(trace, weight),
             Answer::Perhaps => self.sink.add_undecided(trace, weight, candidate),
         }
