@@ -28,10 +28,17 @@ pub(crate) fn retained_until(plan: &Plan, trace: &TraceRecord) -> UnixNanos {
 
 /// From then on no span of the trace may be served; `None` when no span was ever acknowledged.
 pub(crate) fn gone_from(plan: &Plan, trace: &TraceRecord) -> Option<UnixNanos> {
-    let late_seconds =
-        plan.retention_of(&trace.tenant) + plan.bucket_seconds + EXPIRY_SLACK_SECONDS;
-    let acked = trace.spans.values().filter_map(|span| span.acked_at);
-    Some(acked.max()?.plus(late_seconds * UnixNanos::PER_SECOND))
+    let acked = trace
+        .spans
+        .values()
+        .filter_map(|span| span.acked_at)
+        .max()?;
+    let hour_end = acked.plus(plan.bucket_seconds * UnixNanos::PER_SECOND);
+    // A link may keep a trace hours after its last span. It is then stored in the last hour that has ended.
+    let linked = trace.seen.as_ref().filter(|seen| seen.is_linked());
+    let hour_end = linked.map_or(hour_end, |keep| hour_end.max(keep.decided_at));
+    let seconds = plan.retention_of(&trace.tenant) + EXPIRY_SLACK_SECONDS;
+    Some(hour_end.plus(seconds * UnixNanos::PER_SECOND))
 }
 
 /// Checks that no expired trace is served. The node must have run for long enough to remove them.
