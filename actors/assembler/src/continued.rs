@@ -81,13 +81,22 @@ impl ShardState {
     pub(crate) fn may_continue(&self, entry: &Entry) -> bool {
         let is_answered =
             entry.check == Check::Answered && !matches!(entry.phase, Phase::Deciding(_));
-        seems_late(entry, self.known_since) && !is_answered && is_whole(entry)
+        self.needs_search(entry) && !is_answered && is_whole(entry)
+    }
+
+    /// The condition of [`Self::is_checked`], for queries. A trace that has only waited long for its page gets no search, so
+    /// they must not wait for one.
+    fn needs_search(&self, entry: &Entry) -> bool {
+        let repeated_since = entry
+            .received_at
+            .minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
+        seems_late(entry, repeated_since.max(self.covered_since))
     }
 
     /// Whether a node has left open if it has dropped the trace of a live entry, and no new root has arrived since.
     pub(crate) fn is_unheard(&self, entry: &Entry) -> bool {
         entry.missed == MissedDrop::Unheard
-            && seems_late(entry, self.known_since)
+            && self.needs_search(entry)
             && entry.dropped_by().is_none()
     }
 

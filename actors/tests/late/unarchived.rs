@@ -5,8 +5,8 @@ use spandrel_model::survey::SurveyRequest;
 use spandrel_runtime::Clock;
 
 use super::request;
-use crate::support::cold::{move_now, turn_on};
-use crate::support::members::Cluster;
+use crate::support::cold::{move_now, try_move, turn_on};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, pass, span};
 
 #[tokio::test(start_paused = true)]
@@ -60,4 +60,37 @@ async fn a_survey_leaves_out_a_trace_that_only_its_archived_part_would_match() {
         );
     }
     node.node.stop().await;
+}
+
+/// After two minutes, queries took a whole trace in memory for late spans that wait for their lookup, and showed its archive.
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_missed_a_move_shows_the_late_spans_of_its_unwritten_traces() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let [first, second, third] = cluster.three().await.map(|node| cluster.test_node(node));
+    turn_on(&first.node).await;
+    pass(30).await;
+    let roots = Vec::from_iter((1..40).map(|trace| span(trace, 1, 0)));
+    first.send(&tenant, &roots).await;
+    pass(15).await;
+    third.node.stop().await;
+    pass(10).await;
+    assert!(try_move(&first.node).await.error.is_some());
+    let nodes = [first, second, cluster.test_node(cluster.restart(3).await)];
+    pass(150).await;
+
+    let late = (1..40).map(|trace| Sent {
+        name: "late",
+        ..span(trace, 2, 1)
+    });
+    nodes[0].send(&tenant, &Vec::from_iter(late)).await;
+    pass(20).await;
+
+    for node in &nodes {
+        let mut search = request(node, "{ name = `late` }");
+        search.limit = 100;
+        let found = node.node.query().search(search).await.unwrap();
+        assert_eq!(found.traces.len(), 39);
+        assert!(found.traces.iter().all(|one| one.span_count == 2));
+    }
+    stop_all(nodes.map(|one| one.node)).await;
 }

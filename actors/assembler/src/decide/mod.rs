@@ -348,7 +348,7 @@ impl ShardState {
                 .expire(step.now, self.first_reference());
         }
         self.late_keeps.expire(step.now);
-        self.known_since = step.decided.known_since(step.now);
+        self.covered_since = step.decided.known_since(UnixNanos(0));
         self.age_histories(step);
         self.release_slots();
         self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();

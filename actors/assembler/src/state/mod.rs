@@ -84,8 +84,8 @@ pub struct ShardState {
     pub(crate) unchecked: Vec<(TenantId, TraceId)>,
     /// The keeps of traces of which another node may have dropped earlier spans.
     pub(crate) doubted: Vec<Recall>,
-    /// At the last tick, this replica knew all verdicts since then.
-    pub(crate) known_since: UnixNanos,
+    /// At the last tick, the journal of this replica covered the time since then.
+    pub(crate) covered_since: UnixNanos,
     pub(crate) flow_news: FlowNews,
     /// At the last tick, this node was the primary and its policy kept linked traces.
     pub(crate) offers_seeds: bool,
@@ -119,7 +119,7 @@ impl ShardState {
             reopened: Reopened::new(seed.rotate_left(51)),
             unchecked: Vec::new(),
             doubted: Vec::new(),
-            known_since: UnixNanos(u64::MAX),
+            covered_since: UnixNanos(u64::MAX),
             flow_news: FlowNews::default(),
             offers_seeds: false,
             tenants: Vec::new(),
