@@ -8,6 +8,7 @@ use spandrel_runtime::Clock;
 use spandrel_storage::block::{BlockOptions, BlockStore, PagePlace};
 use spandrel_storage::disk::RealDisk;
 
+use crate::support::cold::{move_now, try_move, turn_on};
 use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, TestNode, apply, pass, span, trace_id};
 
@@ -121,14 +122,16 @@ async fn a_lost_block_comes_back_with_the_spans_that_other_holders_have_in_the_o
     }
 }
 
-/// Damages the magic number of each page in a block.
-fn damage_block(cluster: &Cluster, node: u64, bucket: u32) {
+/// Damages the magic numbers of some pages in a block, which are counted by their places in its file.
+fn damage_block(cluster: &Cluster, node: u64, bucket: u32, is_hit: impl Fn(u64) -> bool) {
     let file = format!("blocks/bucket-{bucket}.block");
     let path = cluster.data_dir(node).join(file);
     let mut bytes = std::fs::read(&path).unwrap();
     let pages = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"SPPG")));
     assert!(!pages.is_empty());
-    pages.into_iter().for_each(|at| bytes[at] ^= 1);
+    for (number, at) in (0..).zip(pages) {
+        bytes[at] ^= u8::from(is_hit(number));
+    }
     std::fs::write(path, bytes).unwrap();
 }
 
@@ -139,7 +142,7 @@ async fn a_copy_turns_to_the_holder_that_gives_both_hours() {
         let first = store_differently(&cluster, &[3]).await;
         let file = format!("blocks/bucket-{first}.block");
         std::fs::remove_file(cluster.data_dir(3).join(file)).unwrap();
-        damage_block(&cluster, damaged, first + 1);
+        damage_block(&cluster, damaged, first + 1, |_| true);
 
         let nodes = restart_all(&cluster).await;
         pass(200).await;
@@ -147,6 +150,43 @@ async fn a_copy_turns_to_the_holder_that_gives_both_hours() {
         assert_has_late_spans(&nodes[2], &format!("damage on {damaged}")).await;
         stop_all(nodes.map(|one| one.node)).await;
     }
+}
+
+/// No replica could archive its block, and none compared it any more.
+#[tokio::test(start_paused = true)]
+async fn replicas_with_different_damage_mend_an_hour_that_has_moved() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(60).await;
+    let hour = Bucket::containing(cluster.clock.now(), HOUR).0;
+    for trace in 1..=3 {
+        nodes[0].send(&tenant, &[span(trace, 1, 0)]).await;
+        pass(15).await;
+        for node in &nodes {
+            node.flush().await;
+        }
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+    for node in 1..=3 {
+        damage_block(&cluster, node, hour, |page| page + 1 == node);
+    }
+    let nodes = restart_all(&cluster).await;
+    pass(20).await;
+    turn_on(&nodes[0].node).await;
+    assert!(try_move(&nodes[0].node).await.error.is_some());
+
+    cluster.clock.jump(2 * HOUR);
+    pass(60).await;
+    for node in &nodes {
+        node.node.admin().repair().await.unwrap();
+    }
+    pass(300).await;
+
+    move_now(&nodes[0].node).await;
+    for trace in 1..=3 {
+        assert_eq!(nodes[0].spans_alone(&tenant, trace).await.len(), 1);
+    }
+    stop_all(nodes.map(|one| one.node)).await;
 }
 
 #[tokio::test(start_paused = true)]

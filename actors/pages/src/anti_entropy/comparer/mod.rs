@@ -237,7 +237,8 @@ impl ComparerState {
                 && !unsealed.contains(bucket)
         };
         let held = state.holders.range(self.oldest_bucket()..);
-        let closed = held.map(|(bucket, _)| *bucket).filter(is_closed);
+        let held = held.map(|(bucket, _)| *bucket);
+        let closed = held.filter(|bucket| is_closed(bucket) && !self.is_leaving(*bucket));
         let peers = closed.map(|bucket| (bucket, comparable_nodes(&state, shared.node, bucket)));
         peers.filter(|(_, peers)| !peers.is_empty()).collect()
     }
@@ -250,13 +251,18 @@ impl ComparerState {
         })
     }
 
-    /// The oldest bucket to compare. The one before it is about to expire. Moved hours are left out: a node would fetch
-    /// again what it has just removed.
+    /// The oldest bucket to compare. The one before it is about to expire.
     fn oldest_bucket(&self) -> Bucket {
         let (shared, settings) = (&self.arguments.shared, &self.arguments.settings);
-        let state = settings.state();
-        let kept = shared.expired_before(&state);
-        Bucket(kept.0.saturating_add(1)).max(shared.cold.settings(&state).moved_before())
+        Bucket(shared.expired_before(&settings.state()).0.saturating_add(1))
+    }
+
+    /// Moved hours are not compared: a node would fetch again what it has just removed. But a damaged block stays, and if all
+    /// holders have one, none can archive the hour until it is mended.
+    fn is_leaving(&self, bucket: Bucket) -> bool {
+        let (shared, state) = (&self.arguments.shared, self.arguments.settings.state());
+        bucket < shared.cold.settings(&state).moved_before()
+            && !shared.copy_progress.damaged.lock().contains_key(&bucket)
     }
 
     fn update_gauges(&mut self) {
@@ -291,7 +297,7 @@ impl ComparerState {
     /// Requests the counts of the next peer, or fetches the missing spans of the next slice.
     async fn compare_step(&mut self, mut comparing: Comparing, own: &Inventory) -> Duration {
         let bucket = comparing.bucket;
-        if bucket < self.oldest_bucket() {
+        if bucket < self.oldest_bucket() || self.is_leaving(bucket) {
             return Duration::ZERO;
         }
         let outcome = match comparing.current.take() {
