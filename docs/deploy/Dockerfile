@@ -1,4 +1,4 @@
-# docker build -f docs/deploy/Dockerfile -t spandrel:0.3.0 .     (from the root of the repository)
+# docker build -f docs/deploy/Dockerfile -t spandrel:0.4.0 .     (from the root of the repository)
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends build-essential cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /source

@@ -9,7 +9,7 @@
 # Requests from outside of the containers need a token:
 #   docker compose exec node-0 spandrel token create --role ingest
 x-node: &node
-  image: spandrel:0.3.0
+  image: spandrel:0.4.0
   restart: always
   stop_grace_period: 45s
   read_only: true
