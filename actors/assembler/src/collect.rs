@@ -13,6 +13,7 @@ use spandrel_model::limits::{
     MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
     MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES,
 };
+use spandrel_model::meaning::Role;
 use spandrel_model::policy::Upstream;
 
 use super::counting::{Arrival, NewSpan};
@@ -120,6 +121,13 @@ impl ShardState {
             entry.bytes += u64::from(span.span.len);
             entry.error_count += u32::from(span.status == StatusCode::Error);
             entry.flow.note(span);
+            entry.unanswered_calls = entry
+                .unanswered_calls
+                .wrapping_add(match span.meaning.role {
+                    Role::Call => 1,
+                    Role::Serve if !is_root => -1,
+                    _ => 0,
+                });
             if self.is_new_root(&entry, span, service) {
                 (entry.root_row, entry.root_start) = (entry.span_count() - 1, start);
                 entry.has_root = is_root;

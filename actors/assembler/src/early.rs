@@ -50,8 +50,9 @@ impl ShardState {
     }
 
     /// Decides open traces until each tenant has lost its `excess`, in the unit of `measure`. Traces with low priority come
-    /// first, those with errors last, and older ones before younger ones. Returns the sum of their measures, each
-    /// multiplied by the seconds that the trace had left.
+    /// first and those with errors last. Then traces that seem complete come first, because a late span costs several times
+    /// as much as another, and older ones before younger ones. Returns the sum of their measures, each multiplied by the
+    /// seconds that the trace had left.
     fn decide_early(
         &mut self,
         mut excess: BTreeMap<u32, u64>,
@@ -71,7 +72,14 @@ impl ShardState {
                 .filter(|entry| entry.phase == Phase::Open && excess.contains_key(&entry.tenant))?;
             let set = step.settings.policy(entry.policy_version).set();
             let priority = set.priority(&self.facts(entry, step));
-            Some(Reverse((priority, entry.opened_at, entry.trace_id, slot)))
+            let lacks_spans = !entry.has_root || entry.unanswered_calls != 0;
+            Some(Reverse((
+                priority,
+                lacks_spans,
+                entry.opened_at,
+                entry.trace_id,
+                slot,
+            )))
         });
         // Usually a small part of them is decided, so they are not sorted.
         let mut open: BinaryHeap<_> = open.collect();

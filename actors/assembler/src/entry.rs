@@ -154,6 +154,8 @@ pub(crate) struct Entry {
     /// The class of the root if its row has none, as when it comes last in a large trace. It holds a reference to the symbol.
     pub(crate) unlisted_root: Option<u32>,
     pub(crate) has_root: bool,
+    /// Its calls of services, less its spans that answer a call.
+    pub(crate) unanswered_calls: i16,
     /// The facts cover only some of the spans: earlier ones were part of a previous decision.
     pub(crate) partial: bool,
     /// When it was opened, this replica knew all verdicts from this time on.
@@ -218,6 +220,7 @@ impl Entry {
             root_start: UnixNanos(u64::MAX),
             unlisted_root: None,
             has_root: false,
+            unanswered_calls: 0,
             partial: false,
             known_since: UnixNanos(0),
             check: Check::Unasked,

@@ -36,6 +36,9 @@ pub(crate) const SLOT_SURPLUS: usize = 4;
 pub(crate) const HISTORY_MS_PER_SPAN: u64 = 250;
 /// The most milliseconds for which it stays.
 pub(crate) const MAX_HISTORY_MS: u64 = 600_000;
+/// Most spans of a dropped trace whose late spans leave memory at once under pressure. Reading the history of a larger trace
+/// again for each of its records would take longer than storing them.
+pub(crate) const MAX_RELEASED_SPANS: u32 = 1_000;
 /// Spans above a late one that are searched for the call as which the counters for Prometheus have it already.
 pub const MAX_NESTED_CALLS: usize = 16;
 /// Spans with one id that are compared to find a parent. Zipkin's libraries send two, and more only for repeated attempts.

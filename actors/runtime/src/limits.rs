@@ -39,6 +39,20 @@ pub const BACKLOG_CREDIT_SHARE: u64 = 2;
 pub const BACKLOG_CREDIT_PERCENT: u64 = 70;
 /// Milliseconds that a request waits for its window: longer than a failover takes.
 pub const WINDOW_WAIT_MS: u64 = 5_000;
+/// Use of the credit in percent from which exports wait unread while the node has enough work: well before early decisions.
+pub const CROWDED_CREDIT_PERCENT: u64 = 60;
+/// The credit divided by this is the most that the admitted requests of a tenant hold then: 28 exports of 400 spans by
+/// default, several times what keeps two cores busy.
+pub const CROWDED_REQUESTS_SHARE: u64 = 16;
+/// Milliseconds between two looks of a waiting export at the node: less than the admitted requests take.
+pub const CROWDED_POLL_MS: u64 = 5;
+/// Milliseconds after which requests that are still being read count only half: some round trips.
+pub const UPLOAD_HALF_LIFE_MS: u64 = 100;
+/// Bytes of credit for each trace that may wait for its history or a lookup before exports wait: 3,000 traces by default.
+/// Each takes some 5 KB, which no early decision can free.
+pub const CREDIT_BYTES_PER_LATE_TRACE: u64 = 48 << 10;
+/// Use in percent of its fair share below which a tenant does not wait for that backlog.
+pub const BELOW_FAIR_PERCENT: f64 = 50.0;
 /// Seconds without a request after which the use of a tenant is forgotten: its levels are full by then.
 pub const IDLE_TENANT_SECONDS: u64 = 3_600;
 /// Most tenants with metrics of their own; all others are summed up as `other`.

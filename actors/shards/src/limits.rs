@@ -46,6 +46,9 @@ pub const EXPORT_DEADLINE_MS: u64 = 60_000;
 /// Milliseconds that a request whose spans are in memory waits for credit for its traces. It rarely waits, because other
 /// requests leave it a part of the pool.
 pub const STORE_CREDIT_WAIT_MS: u64 = 2_000;
+/// Milliseconds that forwarded spans wait while too many traces wait for their histories.
+pub const LATE_BACKLOG_WAIT_MS: u64 = 1_000;
+const _: () = assert!(LATE_BACKLOG_WAIT_MS + STORE_CREDIT_WAIT_MS < FORWARD_DEADLINE_MS);
 /// Milliseconds for which a refusal waits until the error spans of its request are committed, to tell of them. A client
 /// with a deadline of a second must get the refusal in time, also during a failover.
 pub const ERROR_SPANS_WAIT_MS: u64 = 500;
@@ -172,6 +175,11 @@ pub const HISTORY_TRACES: usize = 1_024;
 pub const HISTORY_PAUSE_MS: (u64, u64) = (20, 1_000);
 /// Within these bounds they gather so many times as long as the last read took, which limits its part of a core.
 pub const HISTORY_PAUSE_FACTOR: u32 = 4;
+/// The backlog of late spans, in percent of its bound, that ends this pause: exports would soon wait for the read.
+pub const HISTORY_HURRY_PERCENT: u64 = 25;
+/// Bytes of credit for each span that one history may have: 300,000 spans by default. A span takes up to 230 bytes there,
+/// and about as much again while its trace is related.
+pub const CREDIT_BYTES_PER_HISTORY_SPAN: u64 = 512;
 /// Bytes of stored spans that are scanned at a time for histories.
 pub const HISTORY_SCAN_BYTES: usize = 256 << 10;
 /// Bytes of histories that a read may hold without credit, so that a node under pressure still knows repeated spans.

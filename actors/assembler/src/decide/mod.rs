@@ -18,9 +18,10 @@ use spandrel_model::verdict::{
 pub use self::promote::Promotion;
 use self::weights::promoted_probability;
 use super::continued::{Check, may_continue_drop, widen};
+use super::counting::Ending;
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
-use crate::limits::ASSUMED_SPAN_BYTES;
+use crate::limits::{ASSUMED_SPAN_BYTES, MAX_RELEASED_SPANS};
 
 impl ShardState {
     pub(crate) fn late_phase(earlier: EarlierVerdict) -> Phase {
@@ -286,7 +287,13 @@ impl ShardState {
                     }
                 }
             }
-            Phase::LateDropped(_) => self.reconsider_drop(slot, step, effects),
+            Phase::LateDropped(_) => {
+                let is_released = is_released(entry, step);
+                self.reconsider_drop(slot, step, effects);
+                if is_released {
+                    self.extend_drop(slot, step, effects);
+                }
+            }
             _ => {}
         }
     }
@@ -305,7 +312,9 @@ impl ShardState {
     /// Writes a new drop for a trace with late spans. It refers to the records of all its spans, so that a fetch finds
     /// the late ones too.
     pub(super) fn extend_drop(&mut self, slot: u32, step: &Step<'_>, effects: &mut Effects) {
-        if self.has_whole_facts(slot)
+        let entry = self.slots[slot as usize].as_ref();
+        if entry.is_some_and(|entry| matches!(entry.phase, Phase::LateDropped(_)))
+            && self.has_whole_facts(slot)
             && self.is_checked(slot, Some(Trigger::LateSpan), step)
             && let Some(record) = self.redecide(slot, step)
         {
@@ -372,7 +381,9 @@ impl ShardState {
                     self.decide(slot, Trigger::Idle, step, effects);
                 }
                 Phase::Open if is_old => self.decide(slot, Trigger::MaxAge, step, effects),
-                Phase::LateDropped(_) if is_idle || is_old => self.extend_drop(slot, step, effects),
+                Phase::LateDropped(_) if is_idle || is_old || is_released(entry, step) => {
+                    self.extend_drop(slot, step, effects)
+                }
                 _ => {}
             }
             if is_idle && step.decides {
@@ -459,6 +470,13 @@ impl ShardState {
                     // The decision did not include the spans that arrived since.
                     self.reconsider_drop(slot, step, effects);
                 }
+                Verdict::Drop if step.pressure > 1 => {
+                    // Neither its open calls nor its history stay behind: they take more memory than the entry did.
+                    let key = (entry.tenant, entry.trace_id);
+                    self.settle(slot, Ending::Forced);
+                    self.remove(slot);
+                    self.reopened.forget_if_settled(key);
+                }
                 Verdict::Drop => self.remove(slot),
             }
         }
@@ -539,6 +557,13 @@ impl ShardState {
         self.reopened.note_entry((number, trace_id), true);
         self.insert(&tenant, entry)
     }
+}
+
+/// Whether the late spans of a dropped trace must not wait for further ones. With its history, such an entry takes the memory
+/// of several open traces, which would be decided early in its place and get late spans too.
+fn is_released(entry: &Entry, step: &Step<'_>) -> bool {
+    let is_small = |drop: &VerdictRecord| drop.span_count <= MAX_RELEASED_SPANS;
+    step.pressure > 1 && entry.dropped_by().is_some_and(is_small)
 }
 
 /// Bits that contain the conditions of `set` on the tenant's tier. A decided trace keeps the tier in its verdict, like

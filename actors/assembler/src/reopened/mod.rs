@@ -186,6 +186,15 @@ impl Reopened {
         }
     }
 
+    /// Forgets the history of a trace without an entry, unless something of it waits to be counted.
+    pub(crate) fn forget_if_settled(&mut self, key: Key) {
+        let is_settled =
+            |trace: &ReopenedTrace| matches!(trace.stage, Stage::Read) && trace.is_settled();
+        if self.traces.get(&key).is_some_and(|trace| is_settled(trace)) {
+            self.remove(key);
+        }
+    }
+
     fn remove(&mut self, key: Key) {
         self.bytes -= self
             .traces

@@ -20,10 +20,11 @@ use spandrel_model::tenancy::{RecentRate, TenantLimits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::backpressure::{Line, ReadRequest};
 use crate::limits::{
     ABOVE_FAIR_PERCENT, ACTIVE_SPANS_PER_SECOND, BACKLOG_CREDIT_PERCENT, BACKLOG_CREDIT_SHARE,
-    FAIR_CREDIT_PERCENT, LOW_PRIORITY_BACKLOG_PERCENT, LOW_PRIORITY_BACKLOG_SHARE,
-    LOW_PRIORITY_CREDIT_PERCENT, WINDOW_CREDIT_SHARE, WINDOW_WAIT_MS,
+    BELOW_FAIR_PERCENT, FAIR_CREDIT_PERCENT, LOW_PRIORITY_BACKLOG_PERCENT,
+    LOW_PRIORITY_BACKLOG_SHARE, LOW_PRIORITY_CREDIT_PERCENT, WINDOW_CREDIT_SHARE, WINDOW_WAIT_MS,
 };
 
 pub struct FairShares {
@@ -40,6 +41,8 @@ pub struct FairShares {
 struct Load {
     spans: RecentRate,
     is_above_share: bool,
+    sends_little: bool,
+    line: Arc<Line>,
     /// Whether its priority is known not to be low.
     comes_first: bool,
     window: Arc<Semaphore>,
@@ -49,6 +52,7 @@ struct Load {
 /// The part of a window that a request holds until it is answered.
 pub struct InFlight {
     _permit: Option<OwnedSemaphorePermit>,
+    _read: ReadRequest,
 }
 
 impl FairShares {
@@ -66,16 +70,25 @@ impl FairShares {
 
     /// Waits until a request fits the window of its tenant. `None` if too many wait, or the wait was too long.
     pub async fn enter(&self, tenant: &TenantId, weight: u64, bytes: u64) -> Option<InFlight> {
-        let (window, waiting_bytes) = {
+        let (window, waiting_bytes, read) = {
             let mut tenants = self.tenants.lock();
-            if tenants.keys().all(|other| other == tenant) {
-                return Some(InFlight { _permit: None });
-            }
+            let is_alone = tenants.keys().all(|other| other == tenant);
             let load = self.load(&mut tenants, tenant);
+            let read = load.line.note_read(bytes);
+            if is_alone {
+                return Some(InFlight {
+                    _permit: None,
+                    _read: read,
+                });
+            }
             if self.has_no_room(load) {
                 return None;
             }
-            (Arc::clone(&load.window), Arc::clone(&load.waiting_bytes))
+            (
+                Arc::clone(&load.window),
+                Arc::clone(&load.waiting_bytes),
+                read,
+            )
         };
         // Two requests of any size fit: one is scanned while the other one is written.
         let cost = u32::try_from(bytes / weight).unwrap_or(u32::MAX);
@@ -83,6 +96,7 @@ impl FairShares {
         if let Ok(permit) = Arc::clone(&window).try_acquire_many_owned(cost) {
             return Some(InFlight {
                 _permit: Some(permit),
+                _read: read,
             });
         }
         let permit = window.acquire_many_owned(cost);
@@ -91,7 +105,15 @@ impl FairShares {
         let permit = tokio::time::timeout(Duration::from_millis(WINDOW_WAIT_MS), permit).await;
         Some(InFlight {
             _permit: Some(permit.ok()?.ok()?),
+            _read: read,
         })
+    }
+
+    /// The line of a tenant that has sent lately, and whether the tenant uses much less than its fair share.
+    pub(super) fn line(&self, tenant: &TenantId) -> Option<(Arc<Line>, bool)> {
+        let tenants = self.tenants.lock();
+        let load = tenants.get(tenant)?;
+        Some((Arc::clone(&load.line), load.sends_little))
     }
 
     /// Whether the next request of a tenant must be refused unread, while this part of the credit is used: too many of its
@@ -148,7 +170,7 @@ impl FairShares {
         let mut tenants = self.tenants.lock();
         let now = self.begun.elapsed();
         tenants.retain(|_, load| {
-            let has_requests = Arc::strong_count(&load.window) > 1;
+            let has_requests = Arc::strong_count(&load.line) > 1;
             has_requests || load.spans.per_second(now) >= ACTIVE_SPANS_PER_SECOND
         });
         let weight = |tenant: &TenantId| limits.of(tenant).weight() as f64;
@@ -157,6 +179,7 @@ impl FairShares {
         for (tenant, load) in tenants.iter_mut() {
             let fair = all * weight(tenant) / weights;
             load.is_above_share = load.spans.per_second(now) > fair * ABOVE_FAIR_PERCENT / 100.0;
+            load.sends_little = load.spans.per_second(now) < fair * BELOW_FAIR_PERCENT / 100.0;
             load.comes_first = !is_low(tenant);
         }
     }
@@ -175,6 +198,8 @@ impl FairShares {
         tenants.entry(tenant.clone()).or_insert_with(|| Load {
             spans: RecentRate::default(),
             is_above_share: false,
+            sends_little: true,
+            line: Arc::default(),
             comes_first: false,
             window: Arc::new(Semaphore::new(self.window_bytes as usize)),
             waiting_bytes: Arc::default(),

@@ -2,6 +2,7 @@
 //! and followers. Scans and background work are admitted here too, so that they leave room for spans.
 
 pub(crate) mod background;
+mod backpressure;
 pub(crate) mod connections;
 pub(crate) mod credit_wait;
 pub mod disk_hang;

@@ -5,6 +5,7 @@ use spandrel_assembler::{
     LiveNames, LiveTrace, MemoryHits, MissedDrop, PagedTrace, PagingScope, PartialTraces,
     Promotion, Reopen, ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
+use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::search::TraceState;
 use spandrel_model::verdict::VerdictRecord;
@@ -166,7 +167,8 @@ pub struct LookedUp {
 /// The answers to some requests for histories.
 #[derive(Debug)]
 pub struct Histories {
-    pub read: Vec<(Reopen, History)>,
+    /// Each with the credit for its memory.
+    pub read: Vec<(Reopen, History, Credit)>,
     /// The shard may begin its next batch.
     pub ends_batch: bool,
 }

@@ -19,6 +19,8 @@ pub struct Gauges {
     pub entry_bytes: Vec<AtomicU64>,
     /// Traces whose earlier spans are being fetched.
     pub recalls: Vec<AtomicU64>,
+    /// Traces with late spans that wait for their history or a lookup.
+    pub late_traces: Vec<AtomicU64>,
     /// The time since which each shard may owe a verdict, in Unix nanoseconds.
     pub undecided_since: Vec<AtomicU64>,
     /// Raw bytes of the records that wait for the next write of the journal.
@@ -89,6 +91,7 @@ impl Gauges {
             entry_credit: zeros(),
             entry_bytes: zeros(),
             recalls: zeros(),
+            late_traces: zeros(),
             undecided_since: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             writer_bytes: AtomicU64::new(0),
             saved_byte_seconds: AtomicU64::new(0),

@@ -1,5 +1,7 @@
 //! Performs what the state asks for: verdicts to the writer, lookups in the journal.
 
+use std::sync::atomic::Ordering;
+
 use ractor::ActorRef;
 use spandrel_model::ids::Lsn;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
@@ -22,6 +24,11 @@ impl AssemblerState {
         self.look_up(myself);
         self.check_traces(&writer, myself);
         self.read_histories(myself);
+        // A follower that catches up asks about every trace, and nothing waits for the answers.
+        let leads = self.role == ShardRole::Primary;
+        let late = self.reopenings.backlog() + usize::from(leads) * self.lookups.backlog();
+        let gauge = &self.shared.gauges.late_traces[usize::from(self.shard.0)];
+        gauge.store(late as u64, Ordering::Relaxed);
     }
 
     /// Sends the verdicts of a shard that is led here to the writer.

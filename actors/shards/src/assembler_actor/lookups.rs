@@ -34,11 +34,18 @@ pub(super) struct Lookups {
     deferred: Vec<Trace>,
     waiting: VecDeque<Trace>,
     is_running: bool,
+    /// A tick has come, and not all traces were looked up since.
+    pub(super) is_due: bool,
     /// The last batch could not read a verdict, and has logged that.
     is_failing: bool,
 }
 
 impl Lookups {
+    /// The traces that the next batch cannot take.
+    pub(super) fn backlog(&self) -> usize {
+        self.waiting.len().saturating_sub(LOOKUP_TRACES)
+    }
+
     /// Adds the traces of a message. With `defers`, they wait for the next one.
     fn add(&mut self, traces: &mut Vec<Trace>, defers: bool) {
         self.waiting.extend(self.deferred.drain(..));
@@ -77,6 +84,13 @@ impl AssemblerState {
     pub(super) fn look_up(&mut self, myself: &ActorRef<AssemblerMessage>) {
         let defers = self.role == ShardRole::Follower;
         self.lookups.add(&mut self.effects.confirm, defers);
+        // Under pressure nearly every record has late spans. Traces that are looked up together share the decoding of their
+        // verdicts, and the record of their next ones.
+        let is_due = self.lookups.is_due || self.shared.pressure.level() < 2;
+        self.lookups.is_due &= self.lookups.is_running || self.lookups.backlog() > 0;
+        if !is_due {
+            return;
+        }
         let is_needed = |(tenant, trace_id): &Trace| self.state.is_unconfirmed(tenant, *trace_id);
         let Some(batch) = self.lookups.begin(is_needed) else {
             return;

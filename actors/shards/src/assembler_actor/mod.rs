@@ -166,7 +166,9 @@ impl Actor for Assembler {
                     | AssemblerMessage::Promote(..)
                     | AssemblerMessage::KeepLinked(..)
             );
+            let is_tick = matches!(message, AssemblerMessage::Tick);
             state.handle(message, &myself);
+            state.lookups.is_due |= is_tick;
             if sends || !state.verdicts_can_wait() {
                 state.send_verdicts();
             }

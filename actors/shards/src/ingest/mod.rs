@@ -22,6 +22,7 @@ use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{FullTrace, LossReason};
 use spandrel_runtime::{Shared, Stage, credit_for};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::error_spans::Refused;
 use self::placeholders::placeholders;
@@ -74,6 +75,11 @@ impl Ingest for IngestPort {
     ) -> Result<Credit, PortError> {
         self.check_share(tenant)
             .inspect_err(|refusal| meters::refused(refusal.code, bytes))?;
+        let begun = Instant::now();
+        if !self.shared.wait_unread(tenant, patience).await {
+            return Err(self.refused_for_memory(tenant, bytes));
+        }
+        let patience = patience.saturating_sub(begun.elapsed());
         let need = Need {
             tenant: tenant.clone(),
             purpose: Purpose::Admit,

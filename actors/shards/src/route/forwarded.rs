@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{no_memory, stopping};
-use crate::limits::{FRAME_RATIO, STORE_CREDIT_WAIT_MS};
+use crate::limits::{FRAME_RATIO, LATE_BACKLOG_WAIT_MS, STORE_CREDIT_WAIT_MS};
 use crate::replication::growth;
 use crate::writer::{Append, AppendAnswer, ForwardedFrame, Part, REPACK, Ticket, WriterMessage};
 
@@ -26,6 +26,9 @@ pub(crate) async fn take_forwarded(
     writer: &ActorRef<WriterMessage>,
     frames: Vec<SentFrame>,
 ) -> AppendAnswer {
+    // The entry node does not know of this backlog. A slow answer makes its exports wait.
+    let patience = Duration::from_millis(LATE_BACKLOG_WAIT_MS);
+    shared.wait_for_late_backlog(patience).await;
     let (reader, bytes) = (
         Arc::clone(shared),
         frames.iter().map(|frame| frame.scan.len()).sum(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use spandrel_assembler::{CompiledSettings, Reach, may_continue_drop};
 use spandrel_model::batch::SpanBatch;
-use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_runtime::{Shared, Stage, StoredTraces, TraceSpans};
@@ -18,11 +17,11 @@ use tokio::time::Instant;
 
 use super::{Lack, Reading};
 use crate::limits::{
-    HISTORY_FREE_BYTES, HISTORY_PAUSE_FACTOR, HISTORY_PAUSE_MS, HISTORY_SCAN_BYTES,
+    HISTORY_FREE_BYTES, HISTORY_HURRY_PERCENT, HISTORY_PAUSE_FACTOR, HISTORY_PAUSE_MS,
+    HISTORY_SCAN_BYTES,
 };
 
-/// Histories with the credit for them.
-type Answer = (Vec<Reading>, Arc<Option<Credit>>);
+type Answer = Vec<Reading>;
 
 /// The shards that wait for a read.
 #[derive(Default)]
@@ -48,7 +47,10 @@ impl LocalReader {
             turn = self.turn.lock() => turn,
         };
         let [least, most] = <[u64; 2]>::from(HISTORY_PAUSE_MS).map(Duration::from_millis);
-        tokio::time::sleep((*took * HISTORY_PAUSE_FACTOR).clamp(least, most)).await;
+        let until = Instant::now() + (*took * HISTORY_PAUSE_FACTOR).clamp(least, most);
+        while Instant::now() < until && shared.late_backlog_percent() < HISTORY_HURRY_PERCENT {
+            tokio::time::sleep(least).await;
+        }
         let (asked, began) = (std::mem::take(&mut *self.asked.lock()), Instant::now());
         let (node, has_peers, moved_before) = (
             Arc::clone(shared),
@@ -57,10 +59,9 @@ impl LocalReader {
         );
         let read = move || {
             let (mut lists, replies): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
-            let credit =
-                Arc::new(Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before));
+            Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before);
             for (list, reply) in lists.into_iter().zip(replies) {
-                let _ = reply.send((list, Arc::clone(&credit)));
+                let _ = reply.send(list);
             }
         };
         shared.block(Stage::Frame, read).await;
@@ -89,9 +90,10 @@ struct Read<'a> {
     settings: Arc<CompiledSettings>,
     has_peers: bool,
     traces: BTreeMap<TenantId, BTreeMap<TraceId, &'a mut Reading>>,
-    /// The memory of the histories, and the credit for it.
-    bytes: u64,
-    credit: Option<Credit>,
+    /// The memory that the histories may still take without credit.
+    free_bytes: u64,
+    /// The memory of the last frame. Frames bypass the cache, from which they would drive the verdicts.
+    buffer: Vec<u8>,
 }
 
 impl<'a> Read<'a> {
@@ -112,20 +114,20 @@ impl<'a> Read<'a> {
             settings: shared.settings.load(),
             has_peers,
             traces,
-            bytes: 0,
-            credit: shared.pool.try_take(0),
+            free_bytes: HISTORY_FREE_BYTES,
+            buffer: Vec::new(),
         }
     }
 
     /// Spans that cannot be read here are fetched, which also tries this node again.
-    fn run(mut self, moved_before: Bucket) -> Option<Credit> {
+    fn run(mut self, moved_before: Bucket) {
         let mut records = self.list_records();
         while let Some(&(shard, lsn)) = records.first() {
             if let Err(error) = self.read_frame((shard, lsn), &mut records) {
                 tracing::debug!(%error, "earlier spans cannot be read from the journal");
                 let all = self.traces.values_mut().flat_map(BTreeMap::values_mut);
                 all.filter(|one| one.shard == shard && one.request.references.contains(&lsn))
-                    .for_each(|one| one.lack = Lack::Spans);
+                    .for_each(|one| one.note(Lack::Spans));
             }
             records.remove(&(shard, lsn));
         }
@@ -150,7 +152,7 @@ impl<'a> Read<'a> {
                     .find(&tenant, *trace_id)
                     .filter(|_| may_have_moved || !is_read)
                 {
-                    one.lack = Lack::Spans;
+                    one.note(Lack::Spans);
                 }
             }
             let has_peers = self.has_peers;
@@ -160,10 +162,9 @@ impl<'a> Read<'a> {
                     || (has_unknown_hours && (is_short || one.request.reach == Reach::Cluster))
             };
             for one in self.of(&tenant).filter(|one| may_lack(one)) {
-                one.lack = Lack::Spans;
+                one.note(Lack::Spans);
             }
         }
-        self.credit
     }
 
     fn of(&mut self, tenant: &TenantId) -> impl Iterator<Item = &mut &'a mut Reading> {
@@ -181,7 +182,10 @@ impl<'a> Read<'a> {
     fn list_records(&mut self) -> BTreeSet<(ShardId, Lsn)> {
         let (journal, mut records) = (&self.shared.storage.journal, BTreeSet::new());
         let mut verdicts = journal.verdict_reader();
-        for one in self.traces.values_mut().flat_map(BTreeMap::values_mut) {
+        let mut all = Vec::from_iter(self.traces.values_mut().flat_map(BTreeMap::values_mut));
+        // The traces of a late record were mostly decided in one record too, which the reader then decodes once.
+        all.sort_unstable_by_key(|reading| (reading.shard, reading.request.before));
+        for one in all {
             let request = &mut one.request;
             let (tenant, id, last) = (
                 &request.tenant,
@@ -226,7 +230,7 @@ impl<'a> Read<'a> {
         let Some(id) = journal.locate(shard, lsn)? else {
             return Ok(());
         };
-        let frame = journal.frame(id)?;
+        let frame = journal.read(id, std::mem::take(&mut self.buffer))?;
         for (number, head) in frame.records().iter().enumerate() {
             let is_wanted = wanted.remove(&(head.shard, head.lsn));
             let Some(traces) = frame
@@ -246,6 +250,7 @@ impl<'a> Read<'a> {
                 frame.batch_of(number, self.settings.rules().interests(), &mut is_earlier)?;
             self.add(&batch);
         }
+        self.buffer = frame.into_buffer();
         Ok(())
     }
 
@@ -292,25 +297,9 @@ impl<'a> Read<'a> {
         {
             let rows = Vec::from_iter((first..).take(spans.len()));
             first += u32::try_from(spans.len()).unwrap_or_default();
-            let Some(one) = traces.get_mut(&spans[0].trace_id) else {
-                continue;
-            };
-            let unpaid = self
-                .bytes
-                .saturating_sub(HISTORY_FREE_BYTES + self.credit.as_ref().map_or(0, Credit::bytes));
-            if unpaid > 0
-                && !self
-                    .credit
-                    .as_mut()
-                    .is_some_and(|credit| credit.try_grow(unpaid))
-            {
-                one.lack = Lack::Spans;
-                continue;
+            if let Some(reading) = traces.get_mut(&spans[0].trace_id) {
+                reading.add(batch, &rows, &self.settings, &mut self.free_bytes);
             }
-            let before = one.history.memory_bytes();
-            one.history
-                .read(batch, &rows, &self.settings, one.request.policy_version);
-            self.bytes += one.history.memory_bytes().saturating_sub(before) as u64;
         }
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, History, MissedDrop, Reopen, Step};
+use spandrel_assembler::{CompiledSettings, EarlierPart, History, MissedDrop, Reopen, Step};
+use spandrel_model::batch::SpanBatch;
+use spandrel_model::credit::Credit;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId};
 use spandrel_model::otlp::scan_request;
@@ -20,7 +22,8 @@ use tokio::time::{Instant, timeout_at};
 use super::checks::earlier_parts;
 use super::{AssemblerState, Connections};
 use crate::limits::{
-    HISTORY_FETCH_MS, HISTORY_FETCHES_AT_ONCE, HISTORY_TRACES, HISTORY_TRIES, UNREADABLE_PAUSE_MS,
+    CREDIT_BYTES_PER_HISTORY_SPAN, HISTORY_FETCH_MS, HISTORY_FETCHES_AT_ONCE, HISTORY_TRACES,
+    HISTORY_TRIES, UNREADABLE_PAUSE_MS,
 };
 pub(super) use local::LocalReader;
 
@@ -32,6 +35,10 @@ enum Lack {
     Trace,
     /// Other nodes or archives may have further spans.
     Spans,
+    /// There was no credit for all spans.
+    Credit,
+    /// The trace has more spans than a history may have.
+    Room,
 }
 
 /// A history that is being read.
@@ -42,15 +49,57 @@ struct Reading {
     /// The most spans that a verdict or a summary counts.
     expected: u32,
     lack: Lack,
+    /// Pays for the history.
+    credit: Credit,
+    most_spans: u64,
+}
+
+impl Reading {
+    fn note(&mut self, lack: Lack) {
+        self.lack = self.lack.max(lack);
+    }
+
+    /// Adds spans, unless the history has run out of memory. Growth that the pool cannot pay for is taken from `free_bytes`.
+    fn add(
+        &mut self,
+        batch: &SpanBatch,
+        rows: &[u32],
+        settings: &CompiledSettings,
+        free_bytes: &mut u64,
+    ) {
+        if u64::from(self.history.counts().0) >= self.most_spans {
+            self.note(Lack::Room);
+        }
+        if self.lack >= Lack::Credit {
+            return;
+        }
+        let before = self.history.memory_bytes();
+        self.history
+            .read(batch, rows, settings, self.request.policy_version);
+        let growth = self.history.memory_bytes().saturating_sub(before) as u64;
+        if !self.credit.try_grow(growth) {
+            match free_bytes.checked_sub(growth) {
+                Some(left) => *free_bytes = left,
+                None => self.note(Lack::Credit),
+            }
+        }
+    }
 }
 
 /// The reopened traces of one shard that wait for their turn.
 #[derive(Default)]
 pub(super) struct Reopenings {
     waiting: VecDeque<Reopen>,
-    is_running: bool,
+    /// The size of the batch that is being read.
+    running: usize,
     /// Callers that wait until the records up to one are counted, each with whether all calls are to be settled then.
     barriers: Vec<(Lsn, bool, oneshot::Sender<()>)>,
+}
+
+impl Reopenings {
+    pub(super) fn backlog(&self) -> usize {
+        self.waiting.len() + self.running
+    }
 }
 
 impl AssemblerState {
@@ -63,7 +112,7 @@ impl AssemblerState {
             .connections
             .cluster
             .get()
-            .filter(|_| !reopenings.is_running)
+            .filter(|_| reopenings.running == 0)
         else {
             return;
         };
@@ -71,15 +120,16 @@ impl AssemblerState {
         if reopenings.waiting.is_empty() {
             return reopenings.waiting.shrink_to_fit();
         }
-        let batch = reopenings
-            .waiting
-            .drain(..reopenings.waiting.len().min(HISTORY_TRACES));
+        reopenings.running = reopenings.waiting.len().min(HISTORY_TRACES);
+        let batch = reopenings.waiting.drain(..reopenings.running);
         let batch = batch.map(|request| Reading {
             shard: self.shard,
             history: History::default(),
             request,
             expected: 0,
             lack: Lack::Nothing,
+            credit: self.credit.split(0),
+            most_spans: self.shared.pool.capacity() / CREDIT_BYTES_PER_HISTORY_SPAN,
         });
         let job = Job {
             shared: Arc::clone(&self.shared),
@@ -88,13 +138,15 @@ impl AssemblerState {
             assembler: myself.clone(),
             shard: self.shard,
         };
-        reopenings.is_running = true;
         self.shared.spawn_job("assembler", job.run(batch.collect()));
     }
 
     pub(super) fn reopened(&mut self, histories: Histories, step: &Step<'_>) {
-        self.reopenings.is_running &= !histories.ends_batch;
-        for (request, history) in histories.read {
+        if histories.ends_batch {
+            self.reopenings.running = 0;
+        }
+        for (request, history, credit) in histories.read {
+            self.credit.join(credit);
             self.state
                 .resume(&request, history, step, &mut self.effects);
         }
@@ -145,22 +197,21 @@ struct Job {
 
 impl Job {
     /// Answers each request as early as it can. After the last attempt a history has the spans that could be read.
-    async fn run(self, mut open: Vec<Reading>) {
-        open.sort_by(|one, other| one.request.tenant.cmp(&other.request.tenant));
-        let (mut open, _credit) = self
-            .connections
-            .histories
-            .read(&self.shared, &*self.cluster, open)
-            .await;
+    async fn run(self, mut unread: Vec<Reading>) {
+        let mut open = Vec::new();
         for attempt in 1..=HISTORY_TRIES {
+            if !unread.is_empty() {
+                let reader = &self.connections.histories;
+                open.extend(reader.read(&self.shared, &*self.cluster, unread).await);
+                open.sort_by(|one, other| one.request.tenant.cmp(&other.request.tenant));
+            }
             if open.iter().any(|one| one.lack != Lack::Nothing) {
                 self.answer(&mut open, false);
                 self.ask_cluster(&mut open).await;
             }
-            for one in open
-                .iter_mut()
-                .filter(|one| attempt == HISTORY_TRIES && one.lack != Lack::Nothing)
-            {
+            let is_given_up =
+                |lack| lack == Lack::Room || (attempt == HISTORY_TRIES && lack != Lack::Nothing);
+            for one in open.iter_mut().filter(|one| is_given_up(one.lack)) {
                 tracing::debug!(trace = %one.request.trace_id, "earlier spans of a trace cannot be read");
                 metrics::counter!("spandrel_histories_unread_total").increment(1);
                 (one.lack, one.history.is_cut) = (Lack::Nothing, true);
@@ -170,6 +221,13 @@ impl Job {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(UNREADABLE_PAUSE_MS)).await;
+            // A fetch would need even more credit, and a hundred times the work.
+            unread = open
+                .extract_if(.., |reading| reading.lack == Lack::Credit)
+                .collect();
+            unread
+                .iter_mut()
+                .for_each(|reading| reading.lack = Lack::Nothing);
         }
     }
 
@@ -179,7 +237,7 @@ impl Job {
             .extract_if(.., |one| one.lack == Lack::Nothing)
             .map(|mut one| {
                 one.history.expect(one.expected);
-                (one.request, one.history)
+                (one.request, one.history, one.credit)
             });
         let histories = Histories {
             read: read.collect(),
@@ -221,7 +279,7 @@ impl Job {
     }
 
     async fn fetch(&self, one: &mut Reading) -> Result<(), PortError> {
-        let (request, settings) = (&one.request, self.shared.settings.load());
+        let (request, settings) = (one.request.clone(), self.shared.settings.load());
         let found =
             self.cluster
                 .fetch_stored(&request.tenant, request.trace_id, Some(request.before));
@@ -238,8 +296,10 @@ impl Job {
                     .map_err(|error| PortError::internal(error.to_string()))?
                     .batch;
                 let rows = Vec::from_iter((0..).take(batch.spans.len()));
-                one.history
-                    .read(&batch, &rows, &settings, request.policy_version);
+                one.add(&batch, &rows, &settings, &mut 0);
+                if one.lack >= Lack::Credit {
+                    return Ok(());
+                }
             }
             if is_unheard || (!answer.is_complete() && one.history.counts().0 < one.expected.max(1))
             {
