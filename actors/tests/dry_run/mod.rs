@@ -275,7 +275,7 @@ async fn beside_another_tenant(traces: u32, tier: &str) -> [DryRunAnswer; 2] {
         tokio::time::sleep_until(started + Duration::from_secs(1)).await;
     }
     pass(5).await;
-    let limited = "{name: few, type: and, and_sub_policy: [{name: gold, type: string_attribute, key: tier, values: [gold]}, {name: rate, type: throughput, traces_per_second: 16}]}";
+    let limited = "{name: few, type: and, and_sub_policy: [{name: gold, type: string_attribute, key: tier, values: [gold]}, {name: rate, type: throughput, traces_per_second: 2}]}";
     let own = request(&file(&[limited]));
     let all = DryRunRequest {
         may_read_all: true,

@@ -104,7 +104,7 @@ fn the_spans_after_an_early_keep_are_charged() {
 #[test]
 fn a_rare_operation_or_value_deep_in_a_trace_is_preferred() {
     let mut shard = TestShard::new(
-        "decision: {idle: 10ms}\npolicies: [{name: some, type: dynamic, traces_per_second: 20, attributes: [http.route]}]",
+        "decision: {idle: 10ms}\npolicies: [{name: some, type: dynamic, traces_per_second: 4, attributes: [http.route]}]",
     );
     let mut probability = |trace: u8, name, route| {
         let child = TestSpan {

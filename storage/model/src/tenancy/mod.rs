@@ -46,3 +46,6 @@ pub use tenants_port::{
 };
 
 pub use crate::settings::Difference as LimitsChange;
+
+/// Seconds of its rate that a limit lets through at once.
+pub const BATCH_SECONDS: u64 = 35;

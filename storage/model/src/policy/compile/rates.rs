@@ -10,6 +10,7 @@ use crate::policy::decide::expression::{Cost, Expression, Share};
 use crate::policy::decide::keys::{KeyedAttribute, Sources};
 use crate::policy::decide::probability::{Randomness, from_percentage};
 use crate::policy::error::PolicyError;
+use crate::policy::limiters::shared_bucket::BATCH_CAPACITY_SECONDS;
 use crate::policy::limiters::{LimiterKind, LimiterSpec};
 use crate::policy::yaml::fields::{Fields, Item};
 
@@ -196,7 +197,7 @@ impl Compiler {
                 name: format!("{}/{name} (share)", parent.path),
                 kind: LimiterKind::Bucket {
                     per_second: rate,
-                    capacity: rate,
+                    capacity: rate * BATCH_CAPACITY_SECONDS,
                 },
             };
             texts.push(format!(

@@ -38,6 +38,11 @@ impl Bucket {
         self.thousandths
     }
 
+    /// The tokens that this many seconds add, in thousandths.
+    pub(crate) fn of_seconds(&self, seconds: u64) -> u64 {
+        self.per_second.saturating_mul(seconds * 1_000)
+    }
+
     /// The most tokens, in thousandths.
     pub(crate) fn capacity(&self) -> u64 {
         self.capacity

@@ -14,11 +14,14 @@ use crate::limits::{LEAST_PAID_CONTEXTS, PAID_CONTEXTS};
 use crate::policy::decide::facts::TraceFacts;
 use crate::policy::decide::keys::Sources;
 use crate::policy::decide::probability::from_fraction;
+use crate::tenancy::BATCH_SECONDS;
 use crate::verdict::CERTAIN;
 
 const DAY_SECONDS: f64 = 86_400.0;
-/// An account begins with the earnings of this many seconds, and thins no trace while it has more.
+/// An account begins with the earnings of this many seconds, and stops thinning when it has as much again.
 const FIRST_SAVINGS_SECONDS: f64 = 60.0;
+/// It begins to thin when it has less than this: a batch of traffic within the budget leaves more.
+const LOW_SAVINGS_SECONDS: f64 = FIRST_SAVINGS_SECONDS - BATCH_SECONDS as f64;
 /// It also begins with the earnings of this many seconds for resources and scopes alone, because those of all running
 /// processes are due at once.
 const FIRST_CONTEXT_SECONDS: f64 = 1_800.0;
@@ -50,6 +53,7 @@ struct Account {
     earned: f64,
     /// Bytes; negative for a debt.
     savings: f64,
+    is_thinning: bool,
     /// Bytes that are left of [`FIRST_CONTEXT_SECONDS`]. They give way to savings, and count to their limit.
     context_savings: f64,
     /// Bytes of their share that traces with errors have not used lately. While some are left, these traces are not
@@ -87,6 +91,8 @@ impl Account {
         self.earned = earned;
         self.savings = (self.savings + earned * elapsed)
             .clamp(-earned * DAY_SECONDS, earned * MOST_SAVINGS_SECONDS);
+        self.is_thinning |= self.savings < earned * LOW_SAVINGS_SECONDS;
+        self.is_thinning &= self.savings < earned * FIRST_SAVINGS_SECONDS;
         let room = earned * MOST_SAVINGS_SECONDS - self.savings.max(0.0);
         self.context_savings = self.context_savings.min(room);
         let for_errors = earned * ERROR_SHARE;
@@ -108,7 +114,7 @@ impl Account {
     /// The share of the traces with errors, or of the healthy ones, that the account can afford; 1 or more for all.
     fn affordable_share(&self, is_error: bool) -> f64 {
         // A burst that the savings cover is no reason to thin, however high its rate is.
-        if self.savings > self.earned * FIRST_SAVINGS_SECONDS {
+        if !self.is_thinning {
             return 1.0;
         }
         let [healthy, errors] = self.demands.each_ref().map(Demand::per_second);
@@ -179,6 +185,7 @@ impl Budgets {
         let account = super::entry_of(&mut self.accounts, facts.tenant, || Account {
             earned,
             savings: earned * FIRST_SAVINGS_SECONDS,
+            is_thinning: false,
             context_savings: earned * FIRST_CONTEXT_SECONDS,
             error_allowance: 0.0,
             advanced_to: self.now,

@@ -194,7 +194,11 @@ fn a_changed_limit_holds_while_two_files_alternate() {
             ..TestTrace::default()
         };
         let now = UnixNanos(number * UnixNanos::PER_SECOND / RATE);
-        all.add(&sets[(number % 2) as usize].decide(&trace.facts(), &mut limiters, now));
+        let decision = sets[(number % 2) as usize].decide(&trace.facts(), &mut limiters, now);
+        // Until then the limits spend their savings.
+        if number >= 5 * RATE {
+            all.add(&decision);
+        }
     }
     assert!(all.share() < 0.12, "{all:?}");
 }

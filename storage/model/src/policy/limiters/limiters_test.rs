@@ -1,8 +1,11 @@
 //! Tests rate limits over simulated time.
 
+use std::ops::Range;
+
+use super::dynamic_test::Kind;
 use crate::ids::UnixNanos;
 use crate::policy::test_support::{TestTrace, mixed_id, set};
-use crate::policy::{Limiters, PolicySet};
+use crate::policy::{Limiters, PolicySet, TraceFacts};
 use crate::verdict::{CERTAIN, Verdict};
 
 const SECOND: u64 = UnixNanos::PER_SECOND;
@@ -63,8 +66,22 @@ fn throughput_samples_down_to_its_rate() {
     let set = set(THROUGHPUT);
     for rate in [200, 1_000, 10_000] {
         let mut limiters = Limiters::new(&set);
-        run(&set, &mut limiters, 0, 20, rate, &TestTrace::default());
-        let (kept, weight) = run(&set, &mut limiters, 20, 30, rate, &TestTrace::default());
+        run(
+            &set,
+            &mut limiters,
+            0,
+            3_500 / (rate - 100) + 20,
+            rate,
+            &TestTrace::default(),
+        );
+        let (kept, weight) = run(
+            &set,
+            &mut limiters,
+            3_500 / (rate - 100) + 20,
+            30,
+            rate,
+            &TestTrace::default(),
+        );
         assert!(
             (90.0..110.0).contains(&mean(&kept)),
             "{rate}: {}",
@@ -84,8 +101,8 @@ fn throughput_limits_a_burst_after_silence_and_settles() {
     let set = set(THROUGHPUT);
     let mut limiters = Limiters::new(&set);
     let (kept, weight) = run(&set, &mut limiters, 0, 12, 10_000, &TestTrace::default());
-    // 100 * (1 + ln 100) = 560
-    assert!((450..680).contains(&kept[0]), "{kept:?}");
+    // The savings of 3,500, and 100 * ln(10,000 / 3,500) = 105
+    assert!((3_550..3_660).contains(&kept[0]), "{kept:?}");
     assert!(kept[1] < 450 && kept[11] < 140, "{kept:?}");
     assert!((weight / 120_000.0 - 1.0).abs() < 0.1, "{weight}");
     // and: after the burst, everything is kept again
@@ -93,7 +110,7 @@ fn throughput_limits_a_burst_after_silence_and_settles() {
     assert_eq!(kept, vec![50; 5]);
 }
 
-/// The traces that each tenant keeps in a second, after 20 seconds of these rates.
+/// The traces that each tenant keeps in a second, once the savings are spent.
 fn kept_by_tenant(set: &PolicySet, limiters: &mut Limiters, from: u64, rates: &[u64]) -> Vec<f64> {
     let mut kept = vec![0; rates.len()];
     for second in from..from + 50 {
@@ -160,7 +177,8 @@ fn many_new_tenants_share_the_rate_at_once() {
         }
         kept.push(count);
     }
-    assert!(kept[0] < 1_500 && kept[11] < 140, "{kept:?}");
+    // The savings, and a last trace of each tenant.
+    assert!(kept[0] < 3_500 + 1_500 && kept[11] < 140, "{kept:?}");
 }
 
 #[test]
@@ -259,9 +277,9 @@ fn a_composite_gives_each_sub_policy_its_share() {
     };
     let mut limiters = Limiters::new(&set);
     for (trace, expected) in [(&slow, 70.0), (&fast, 30.0)] {
-        let (kept, _) = run(&set, &mut limiters, 0, 1, 1_000, trace);
-        assert!(kept[0] >= 30, "a full bucket at first: {kept:?}");
-        let (kept, _) = run(&set, &mut limiters, 1, 20, 1_000, trace);
+        let (kept, _) = run(&set, &mut limiters, 0, 4, 1_000, trace);
+        assert_eq!(kept[0], 1_000, "a full bucket at first");
+        let (kept, _) = run(&set, &mut limiters, 4, 20, 1_000, trace);
         assert!((mean(&kept) - expected).abs() < 2.0, "{kept:?}");
         limiters = Limiters::new(&set);
     }
@@ -329,4 +347,110 @@ fn unchanged_limits_keep_their_levels_when_the_policy_changes() {
     let decision = after.decide(&trace.facts(), &mut limiters, now);
     assert_eq!(decision.verdict, Verdict::Drop);
     assert_eq!(decision.limiters[1].level, 0);
+}
+
+/// Every kind of limit without a burst of its own, each for 20 traces a second, and a token bucket that states one.
+const LIMITS_OF_20: [(&str, Option<u64>); 5] = [
+    ("- {name: a, type: throughput, traces_per_second: 20}", None),
+    ("- {name: a, type: dynamic, traces_per_second: 20}", None),
+    (
+        "- {name: a, type: composite, max_total_spans_per_second: 20, composite_sub_policy: [{name: b, type: always_sample}]}",
+        None,
+    ),
+    (
+        "- {name: a, type: rate_limiting, spans_per_second: 20, burst_capacity: 800}",
+        None,
+    ),
+    (
+        "- {name: a, type: always_sample}",
+        Some(20 * BATCHED_BYTES * 86_400),
+    ),
+];
+const BATCHED_BYTES: u64 = 100;
+
+/// Decides batches on a node that has just started. Each tenant has its traces a second and the seconds between its batches.
+/// Returns what each has sent and kept in the `judged` seconds. Every second batch is half a second late.
+fn run_batches(
+    (policy, budget): (&str, Option<u64>),
+    tenants: &[(u64, u64)],
+    judged: Range<u64>,
+) -> Vec<Kind> {
+    let set = set(policy);
+    let (mut limiters, mut number) = (Limiters::new(&set), 0);
+    let mut kinds = vec![Kind::default(); tenants.len()];
+    for second in 0..judged.end {
+        for (place, (per_second, pause_seconds)) in tenants.iter().enumerate() {
+            if second % pause_seconds != 0 {
+                continue;
+            }
+            let mut trace = TestTrace {
+                tenant: format!("t{place}").parse().unwrap(),
+                bytes: BATCHED_BYTES,
+                ..TestTrace::default()
+            };
+            let now = UnixNanos(
+                second * SECOND + SECOND * 3 / 4 + second / pause_seconds % 2 * SECOND / 2,
+            );
+            for _ in 0..per_second * pause_seconds {
+                number += 1;
+                trace.trace_id = mixed_id(number);
+                let facts = TraceFacts {
+                    budget,
+                    ..trace.facts()
+                };
+                let decision = set.decide(&facts, &mut limiters, now);
+                if judged.contains(&second) {
+                    kinds[place].add(&decision);
+                }
+            }
+        }
+    }
+    kinds
+}
+
+/// The default policy dropped 39 % of 80 traces a second: SDKs export every five seconds, and each batch looked like a burst.
+#[test]
+fn batches_below_a_limit_lose_nothing() {
+    for limit in LIMITS_OF_20 {
+        for pause in [1, 5, 17, 30] {
+            for tenants in [&[(20, pause)][..], &[(3, 30), (16, pause)]] {
+                for kind in run_batches(limit, tenants, 0..180) {
+                    assert_eq!(kind.kept, kind.sent, "{limit:?}, {tenants:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn batches_above_a_limit_get_the_limit() {
+    for limit in LIMITS_OF_20 {
+        for traffic in [(30, 5), (30, 30), (100, 5), (100, 30)] {
+            let kind = run_batches(limit, &[traffic], 180..780)[0];
+            let rate = kind.kept / 600.0;
+            assert!(
+                (18.5..21.5).contains(&rate),
+                "{limit:?}, {traffic:?}: {rate}"
+            );
+            let has_weights = !limit.0.contains("spans_per_second");
+            let error = (kind.weight / kind.sent - 1.0).abs();
+            assert!(
+                !has_weights || error < 0.1,
+                "{limit:?}, {traffic:?}: {kind:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_batches_of_a_small_tenant_stay_beside_a_flood() {
+    for limit in LIMITS_OF_20
+        .into_iter()
+        .filter(|(_, budget)| budget.is_none())
+    {
+        let kinds = run_batches(limit, &[(8, 30), (100, 1)], 60..360);
+        assert_eq!(kinds[0].kept, kinds[0].sent, "{limit:?}");
+        let rate = (kinds[0].kept + kinds[1].kept) / 300.0;
+        assert!((18.0..22.0).contains(&rate), "{limit:?}: {rate}");
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::bucket::Bucket;
 use crate::ids::{TenantId, UnixNanos};
+use crate::tenancy::BATCH_SECONDS;
 
 /// Each tenant has a part of the tokens in the bucket, and can take tokens while its part is not used up. New tokens are
 /// divided evenly; a tenant whose part is full leaves its tokens to the others. With a single tenant this is a [`Bucket`].
@@ -15,6 +16,8 @@ pub(crate) struct SharedBucket {
     all: Bucket,
     parts: BTreeMap<TenantId, Part>,
     divided_at: UnixNanos,
+    /// Whether the tokens have run low since the bucket was last full.
+    is_contested: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +31,11 @@ struct Part {
 /// New tokens are divided this often.
 const DIVIDE_NANOS: u64 = 100 * UnixNanos::PER_MILLI;
 /// A tenant that needed no tokens for this long has no part.
-const IDLE_NANOS: u64 = 10 * UnixNanos::PER_SECOND;
+const IDLE_NANOS: u64 = BATCH_SECONDS * UnixNanos::PER_SECOND;
+/// Tokens run low below this many seconds of the rate.
+const LOW_SECONDS: u64 = 5;
+/// The seconds of its rate that a bucket must hold so that any one of its tenants can send a whole batch.
+pub(crate) const BATCH_CAPACITY_SECONDS: u64 = BATCH_SECONDS + LOW_SECONDS;
 
 impl SharedBucket {
     /// A full bucket with a rate in tokens per second and a capacity in tokens.
@@ -37,6 +44,7 @@ impl SharedBucket {
             all: Bucket::new(per_second, capacity),
             parts: BTreeMap::new(),
             divided_at: UnixNanos(0),
+            is_contested: false,
         }
     }
 
@@ -51,16 +59,20 @@ impl SharedBucket {
     }
 
     /// The tokens above half of the capacity are free for all: tenants that need few must not keep them from one that needs
-    /// many.
+    /// many. Until they run low nearly all are free, so that tenants who are within the rate together lose no batch.
     fn surplus(&self) -> u64 {
-        self.all
-            .thousandths()
-            .saturating_sub(self.all.capacity() / 2)
+        let mut reserved = self.all.capacity() / 2;
+        if !self.is_contested {
+            reserved = reserved.min(self.all.of_seconds(LOW_SECONDS - 1));
+        }
+        self.all.thousandths().saturating_sub(reserved)
     }
 
     /// Refills up to `now`; does nothing when `now` is earlier than in the last call.
     pub(crate) fn advance(&mut self, now: UnixNanos) {
+        self.is_contested |= self.all.thousandths() < self.all.of_seconds(LOW_SECONDS);
         self.all.advance(now);
+        self.is_contested &= self.all.thousandths() < self.all.capacity();
         if now.since(self.divided_at) >= DIVIDE_NANOS || self.divided_at.leaps_from(now) {
             self.divided_at = now;
             self.divide();
