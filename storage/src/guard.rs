@@ -13,7 +13,7 @@ pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Option<T> {
     DEPTH.set(DEPTH.get() + 1);
     let result = catch_unwind(AssertUnwindSafe(run));
     DEPTH.set(DEPTH.get() - 1);
-    result.ok()
+    result.map_err(spandrel_model::stop::pass_on).ok()
 }
 
 /// True while a panic of this thread would be caught and treated as a damaged file. For panic hooks, which run

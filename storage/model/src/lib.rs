@@ -42,6 +42,7 @@ pub mod settings;
 pub mod shard_set;
 pub mod span_tree;
 pub mod splitmix;
+pub mod stop;
 pub mod summary;
 pub mod survey;
 pub mod template;

@@ -130,6 +130,9 @@ pub const MAX_QUERY_PATTERNS: usize = 32;
 /// Compiled bytes that a long regular expression of a query may take instead, for each byte of its text. A letter takes
 /// about 32, and a list of host names with unescaped dots about 100. The longest query so takes twice 16 MiB more at worst.
 pub const PATTERN_BYTES_PER_BYTE: usize = 128;
+/// Bytes of a text after which a regular expression checks whether its query was stopped. An expression with ten thousand
+/// active states takes some tens of milliseconds for them.
+pub const UNCHECKED_PATTERN_BYTES: usize = 1 << 10;
 /// Depth, stages and regular expressions of a query from another node may be this many times the limits above: it also
 /// has the native conditions, and the printer adds parentheses.
 pub const PEER_QUERY_FACTOR: usize = 5;

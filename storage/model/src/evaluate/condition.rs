@@ -10,6 +10,7 @@ use super::rows::{Evidence, RowsError, SpanRows, set_rows};
 use crate::otlp::RawContext;
 use crate::predicate::{Comparison, Predicate};
 use crate::query::{Field, Value};
+use crate::stop;
 
 /// A [`Predicate`], prepared once for many spans.
 #[derive(Debug, Clone)]
@@ -85,6 +86,7 @@ impl Condition {
     /// # Errors
     /// When the condition reads a field that needs the trace.
     pub fn match_span(&self, span: &[u8], context: &ContextMatch<'_>) -> Result<bool, RowsError> {
+        stop::check();
         let mut may_pass = |number: usize| {
             Ok(context.passes(number) || self.probe(number, |probe| probe.may_pass_span(span)))
         };
@@ -195,6 +197,7 @@ impl Run<'_> {
             else {
                 return Ok(false);
             };
+            stop::check();
             *absent = *absent || !self.rows.may_pass(probe, evidence)?;
             Ok(!*absent)
         })
@@ -202,6 +205,7 @@ impl Run<'_> {
 
     /// Clears the rows that do not meet a node.
     fn narrow(&mut self, node: &Node, rows: &mut [bool]) -> Result<(), RowsError> {
+        stop::check();
         if !rows.contains(&true) {
             return Ok(());
         }

@@ -4,6 +4,7 @@ use super::column::Column;
 use super::rows::{RowsError, SpanRows};
 use crate::predicate::Comparison;
 use crate::query::{Arithmetic, Expression, Field, Value};
+use crate::stop;
 
 /// Supplies the column of a field.
 type Fields<'a> = dyn FnMut(&Field) -> Result<Column, RowsError> + 'a;
@@ -23,6 +24,7 @@ impl Expression {
         rows: usize,
         fields: &mut Fields<'_>,
     ) -> Result<Column, RowsError> {
+        stop::check();
         let mut of = |operand: &Self| operand.column_from(rows, fields);
         Ok(match self {
             Self::Constant(value) => Column::constant(value.clone(), rows),

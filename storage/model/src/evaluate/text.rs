@@ -5,6 +5,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use super::compare::Scalar;
 use crate::limits::MAX_REGEX_BYTES;
 use crate::otlp::RawValue;
+use crate::stop;
 
 /// The text that a search compares values with, parsed once.
 #[derive(Debug, Clone)]
@@ -144,6 +145,7 @@ impl PartOfText {
     }
 
     pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
+        stop::check();
         match &self.regex {
             Some(regex) => regex.is_match(bytes),
             None => (String::from_utf8_lossy(bytes).to_lowercase()).contains(&self.lowercase),

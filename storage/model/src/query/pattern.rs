@@ -1,15 +1,19 @@
 //! Regular expressions of queries.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use memchr::memmem::Finder;
+use parking_lot::Mutex;
 use regex::Regex;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::{Anchored, Input};
 use regex_syntax::hir::literal::{Extractor, Literal};
 
 use crate::limits::{
     MAX_PATTERN_LITERALS, MAX_QUERY_BYTES, MAX_REGEX_BYTES, PATTERN_BYTES_PER_BYTE,
+    UNCHECKED_PATTERN_BYTES,
 };
-use crate::re2;
+use crate::{re2, stop};
 
 /// A regular expression in the syntax of RE2. It must match a whole text, and `.` matches a newline too.
 #[derive(Debug, Clone)]
@@ -19,6 +23,17 @@ pub struct Pattern {
     /// The text of a pattern such as `.*text.*`, which is found several times as fast without the automaton.
     part: Option<Box<Finder<'static>>>,
     literals: Option<Arc<[String]>>,
+    stepwise: Arc<Stepwise>,
+}
+
+/// The same expression for long texts. [`Regex`] cannot be stopped within a text, and may take seconds for one.
+#[derive(Debug)]
+struct Stepwise {
+    cache_bytes: usize,
+    /// Built for the first long text.
+    automaton: OnceLock<Option<DFA>>,
+    /// The caches that no thread uses now.
+    caches: Mutex<Vec<Cache>>,
 }
 
 /// Why a text is no [`Pattern`].
@@ -52,6 +67,11 @@ impl Pattern {
             part: part.map(|it| Box::new(Finder::new(it).into_owned())),
             regex: compile(&format!("^(?s:{translated})$"))?,
             literals: literals(&translated).map(Arc::from),
+            stepwise: Arc::new(Stepwise {
+                cache_bytes: most_bytes,
+                automaton: OnceLock::new(),
+                caches: Mutex::default(),
+            }),
         })
     }
 
@@ -64,8 +84,13 @@ impl Pattern {
     /// Whether it matches the whole text.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
+        stop::check();
         match &self.part {
             Some(part) => part.find(text.as_bytes()).is_some(),
+            None if text.len() > UNCHECKED_PATTERN_BYTES && stop::is_possible() => {
+                let matches = self.stepwise.matches(self.regex.as_str(), text);
+                matches.unwrap_or_else(|| self.regex.is_match(text))
+            }
             None => self.regex.is_match(text),
         }
     }
@@ -74,6 +99,34 @@ impl Pattern {
     #[must_use]
     pub fn literals(&self) -> Option<Vec<String>> {
         self.literals.as_deref().map(Vec::from)
+    }
+}
+
+impl Stepwise {
+    /// Whether the anchored expression `source` matches; `None` if the automaton cannot tell.
+    fn matches(&self, source: &str, text: &str) -> Option<bool> {
+        let config = DFA::config()
+            .cache_capacity(self.cache_bytes)
+            .skip_cache_capacity_check(true);
+        let build = || DFA::builder().configure(config).build(source).ok();
+        let automaton = self.automaton.get_or_init(build).as_ref()?;
+        let cache = self.caches.lock().pop();
+        let mut cache = cache.unwrap_or_else(|| automaton.create_cache());
+        let input = Input::new(text).anchored(Anchored::Yes);
+        let mut state = automaton.start_state_forward(&mut cache, &input).ok()?;
+        for bytes in text.as_bytes().chunks(UNCHECKED_PATTERN_BYTES) {
+            stop::check();
+            for byte in bytes {
+                state = automaton.next_state(&mut cache, state, *byte).ok()?;
+                if state.is_dead() {
+                    self.caches.lock().push(cache);
+                    return Some(false);
+                }
+            }
+        }
+        let end = automaton.next_eoi_state(&mut cache, state).ok()?;
+        self.caches.lock().push(cache);
+        Some(end.is_match())
     }
 }
 
@@ -96,3 +149,39 @@ impl PartialEq for Pattern {
 }
 
 impl Eq for Pattern {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stop::StopSignal;
+
+    #[test]
+    fn a_query_that_can_be_stopped_matches_long_texts_alike() {
+        let long = "é\n".repeat(UNCHECKED_PATTERN_BYTES);
+        for (source, end, expected) in [
+            (".*a|.*ab", "ab", true),
+            (".*a", "ab", false),
+            ("x.*", "", false),
+            (r"(?i)[É\s]+\bend\b", "END", true),
+            (r".*\d{3}", "12", false),
+            (r"(?m).*^a$.b", "a\nb", true),
+        ] {
+            let (pattern, text) = (Pattern::new(source).unwrap(), format!("{long}{end}"));
+            assert_eq!(pattern.matches(&text), expected, "{source}");
+            let stoppable = StopSignal::default().run(|| pattern.matches(&text));
+            assert_eq!(stoppable, Some(expected), "{source}");
+            assert_eq!(pattern.stepwise.caches.lock().len(), 1, "{source}");
+        }
+    }
+
+    /// A regular expression went on for seconds after its query had ended, even within one value.
+    #[test]
+    fn a_stopped_query_gets_no_answer_from_a_pattern() {
+        let (pattern, signal) = (Pattern::new(".*a.{20}").unwrap(), StopSignal::default());
+        signal.stop();
+        assert_eq!(signal.clone().run(|| pattern.matches("b")), None);
+        let within_text = || pattern.stepwise.matches(pattern.regex.as_str(), "b");
+        assert_eq!(signal.run(within_text), None);
+        assert!(!pattern.matches("b"), "other work of the thread goes on");
+    }
+}

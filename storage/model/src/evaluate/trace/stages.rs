@@ -9,6 +9,7 @@ use super::structure::union;
 use crate::evaluate::{Column, Condition, RowsError};
 use crate::predicate::Comparison;
 use crate::query::{Aggregate, Expression, Join, Spansets, Statistic, Value};
+use crate::stop;
 
 /// A prepared [`Spansets`].
 #[derive(Debug)]
@@ -94,6 +95,7 @@ impl Stage {
         traces: &mut Traces<'_>,
         mut sets: Vec<Set>,
     ) -> Result<Vec<Set>, RowsError> {
+        stop::check();
         if sets.is_empty() {
             return Ok(sets);
         }
