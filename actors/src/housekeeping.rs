@@ -103,7 +103,7 @@ impl HousekeeperState {
     /// Reads the use of the credit pool, and starts or ends the measures against memory pressure.
     fn update_pressure(&mut self) {
         let shared = &self.arguments.shared;
-        let (used, capacity) = (shared.pool.used(), shared.pool.capacity().max(1));
+        let (used, capacity) = (shared.reads.pressing_bytes(), shared.pool.capacity().max(1));
         let percent = used.saturating_mul(100) / capacity;
         let before = shared.pressure.own();
         let own = match percent {

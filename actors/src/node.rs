@@ -272,7 +272,12 @@ impl Node {
     #[must_use]
     pub fn connections(&self) -> ConnectionPlaces {
         let (shared, limit) = (&self.shared, self.shared.env.disk.max_open_files());
-        ConnectionPlaces::new(FileBudget { limit }, &shared.pool, &shared.bounds)
+        ConnectionPlaces::new(
+            FileBudget { limit },
+            &shared.pool,
+            &shared.reads,
+            &shared.bounds,
+        )
     }
 
     /// The port for queries, which cover the whole cluster.

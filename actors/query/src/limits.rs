@@ -4,7 +4,11 @@
 pub const QUERY_QUEUE_MS: u64 = 1_000;
 /// Credit in bytes that one query takes: for the columns of a page or some frames, and for its results.
 pub const QUERY_CREDIT_BYTES: u64 = 4 << 20;
-/// Bytes of that credit for the whole traces that a search evaluates, and as many for the details of its results. More
+/// Percent of its time for which a query waits for that credit. With less time left, it would find little.
+pub const CREDIT_WAIT_PERCENT: u32 = 50;
+/// Milliseconds that a step may go on after the deadline of its query. A usual step ends sooner, with results.
+pub const LAST_STEP_MS: u64 = 250;
+/// Bytes of the credit of a query for the whole traces that a search evaluates, and as many for the details of its results. More
 /// is paid separately.
 pub const PREPAID_BYTES: u64 = 1 << 20;
 /// Memory for each byte of a trace that is evaluated whole: its buffer may be half empty, and a column copies values.
@@ -13,6 +17,12 @@ pub const EVALUATION_BYTES_PER_BYTE: usize = 3;
 pub const EVALUATION_BYTES_PER_SPAN: usize = 512;
 /// Memory in bytes for traces that are read together: some thousand spans, as many as a page has.
 pub const MAX_GROUP_BYTES: usize = 8 << 20;
+/// Percent of the credit of scans for the traces that a series reads together. Several cores may each read such a group.
+pub const WHOLE_GROUP_PERCENT: usize = 25;
+/// The same for a trace that it reads alone. The rest is left for the pages and sums of other cores and queries.
+pub const WHOLE_TRACE_PERCENT: usize = 75;
+/// Fragments for each trace of a group that are read before the memory is checked. Most traces have fewer.
+pub const FRAGMENTS_READ_AT_ONCE: usize = 4;
 /// Bytes of a trace in several parts that a query holds as they are. Further spans lose what it does not read, which takes a
 /// walk over their attributes.
 pub const UNREDUCED_TRACE_BYTES: usize = 64 << 10;
@@ -74,9 +84,11 @@ pub const MAX_PEER_QUERIES_WAITING: usize = 256;
 pub const MAX_PEER_QUERY_MS: u64 = 60_000;
 /// Traces that other nodes may read at once. Each holds up to two pieces, a fragment, and 8 bytes per span.
 pub const MAX_PEER_READERS: usize = 128;
-/// Bytes of a piece of a trace that another node sends in several messages. A span is smaller than its trace, which has
-/// 5 MB at most.
+/// Bytes of a piece of a trace that another node sends in several messages. A piece exceeds [`TRACE_PIECE_BYTES`] by
+/// less than one span.
 pub const MAX_PEER_PIECE_BYTES: usize = 16 << 20;
+const _: () =
+    assert!(TRACE_PIECE_BYTES + spandrel_model::limits::MAX_SPAN_BYTES < MAX_PEER_PIECE_BYTES);
 /// Milliseconds after which a response is late and another holder is queried too; half of the remaining time if that is
 /// less. A search takes some milliseconds on a node with warm caches.
 pub const LATE_ANSWER_MS: u64 = 1_000;
@@ -92,7 +104,7 @@ pub const EARLY_CHECKS_MS: u64 = 1_000;
 pub const SERVED_TERMS: usize = 64;
 /// Fetches that a shard runs at once for the traces of such a batch. All shards together must leave turns to users.
 pub const EARLIER_FETCHES_AT_ONCE: usize = 2;
-/// Credit in bytes that a search takes per result of another node: most results without details have about 300 bytes.
+/// Credit in bytes that a survey takes for each late trace: most results without details have about 300 bytes.
 pub const RESULT_CREDIT_BYTES: u64 = 1 << 10;
 /// Results from which on a response uses the bulk connection, so that it delays no heartbeat: about 100 KiB.
 pub const BULK_RESULTS: usize = 300;
@@ -231,6 +243,19 @@ pub const SAMPLED_PART_TRACES: usize = 64;
 pub const MAX_DROPPED_PLACES: usize = 8_192;
 /// Milliseconds after which a reader that another node does not use is closed: the client is slow or gone.
 pub const PEER_READER_IDLE_MS: u64 = 30_000;
+/// The same while spans or queries need its memory.
+pub const SHORT_PEER_READER_IDLE_MS: u64 = 5_000;
+/// Spans from which a fetch pays before it reads any: a piece of spans with 500 bytes.
+pub const LARGE_TRACE_SPANS: u32 = 2_000;
+/// Credit in bytes for each span of a fetched trace: its hash in three sets that may be half empty.
+pub const FETCHED_SPAN_BYTES: u64 = 48;
+/// Most percent of the share of reads that one fetch takes: 1.8 million spans by default. A query cannot wait for all of it.
+pub const LARGEST_FETCH_PERCENT: u64 = 90;
+/// The credit divided by this is the most that the open fetches of one tenant hold: nine by default. So its stalled clients
+/// leave most of the share of reads to others.
+pub const TENANT_FETCHES_CREDIT_SHARE: u64 = 4;
+/// Milliseconds that a fetch waits for its credit. Stalled clients are closed sooner, and the API gives up later.
+pub const FETCH_WAIT_MS: u64 = 8_000;
 /// Bytes of a trace that a fetch holds while it counts the spans. The rest is read twice, so that a slow client cannot tie up
 /// the memory of other queries.
 pub const READ_AHEAD_BYTES: usize = 16 << 20;

@@ -28,16 +28,7 @@ impl Query for Coordinator {
     async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
         self.check_not_deleted(tenant)?;
         let _timer = self.timer("trace");
-        let fetched = self.fetch(Fetch::whole(tenant, trace_id), Marks::Shown);
-        let Gathered {
-            mut lookup, unread, ..
-        } = fetched.await?;
-        if let TraceLookup::Found(found) = &mut lookup
-            && found.is_complete()
-        {
-            found.missing = unread;
-        }
-        Ok(lookup)
+        self.fetch_paid(tenant, trace_id).await
     }
 
     async fn search(&self, mut request: SearchRequest) -> Result<SearchAnswer, PortError> {

@@ -30,6 +30,7 @@ pub use admission::error_reserve::{ErrorReserve, ErrorSpans, ReserveTerms};
 pub use admission::fair_shares::{FairShares, InFlight};
 pub use admission::follower_pressure::{FollowerReport, FollowerReports};
 pub use admission::pressure::Pressure;
+pub use admission::reads::Reads;
 pub use admission::scans::{ScanPermit, Scans};
 pub use cold::store::Store;
 pub use cold::{Archives, ColdSettings, ReadPieces};

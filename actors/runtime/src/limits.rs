@@ -119,11 +119,18 @@ pub const IDLE_INGEST_BURST_MS: u64 = 100;
 pub const BUSY_INGEST_MS: u64 = 1_000;
 /// Bytes of the cached sums of series: some hundred panels of ten counts, or thirty of ten quantiles.
 pub const SERIES_CACHE_BYTES: usize = 4 << 20;
-/// The credit divided by this is the most that such scans hold, and only while less than [`LOW_PRIORITY_CREDIT_PERCENT`] is
-/// used: no trace is decided early for them.
+/// The credit divided by this is the most that such scans hold. The rest of [`READ_CREDIT_PERCENT`] is left for searches.
 pub const SCAN_CREDIT_SHARE: u64 = 2;
-/// The same at any time: 8 MiB at the least memory limit, enough for a page and some hundred series.
-pub const SCAN_ANYTIME_CREDIT_SHARE: u64 = 8;
+/// Most percent of the credit that all reads hold, and only while less than [`BACKLOG_CREDIT_PERCENT`] is used.
+pub const READ_CREDIT_PERCENT: u64 = 66;
+/// The credit divided by this is what reads may hold at any time: 8 MiB at the least memory limit, enough for two searches.
+pub const READ_ANYTIME_CREDIT_SHARE: u64 = 8;
+/// Use of the credit in percent from which reads return what they hold beyond that. Exports wait from 93 %.
+pub const READ_RECALL_PERCENT: u64 = 85;
+/// Percent of the credit in reads from which stalled clients are closed early: less than the answers of one tenant may hold.
+pub const READ_SHORT_PERCENT: u64 = 20;
+/// Milliseconds after which a read that cannot queue for credit tries again.
+pub const READ_RETRY_MS: u64 = 100;
 /// The cores divided by this do background work while no spans arrive. The others are left for queries.
 pub const BACKGROUND_IDLE_SHARE: u32 = 2;
 /// The same while spans arrive: a node that is planned for half load has that to spare, and as much for queries.

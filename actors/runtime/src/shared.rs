@@ -13,6 +13,7 @@ use crate::admission::background::{Background, Load};
 use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
+use crate::admission::reads::Reads;
 use crate::admission::scans::Scans;
 use crate::budget::memory::MemoryBudget;
 use crate::cold::Archives;
@@ -20,6 +21,7 @@ use crate::counts::Counts;
 use crate::env::Env;
 use crate::env::jobs::Jobs;
 use crate::flow_inbox::FlowInbox;
+use crate::limits::SCAN_CREDIT_SHARE;
 use crate::quotas::Quotas;
 use crate::series_cache::SeriesCache;
 use crate::settings::derived::Derived;
@@ -51,6 +53,7 @@ pub struct Shared {
     pub quotas: Quotas,
     pub fair_shares: FairShares,
     pub error_reserve: ErrorReserve,
+    pub reads: Reads,
     pub scans: Scans,
     pub background: Background,
     pub series_cache: SeriesCache,
@@ -72,6 +75,7 @@ impl Shared {
         pool: Arc<CreditPool>,
     ) -> Self {
         let credit_bytes = pool.capacity();
+        let reads = Reads::new(&pool);
         Self {
             gauges: Gauges::new(storage.router.shards()),
             cold: Archives::new(&env, data_dir, MemoryBudget { credit_bytes }),
@@ -84,7 +88,8 @@ impl Shared {
             quotas: Quotas::default(),
             fair_shares: FairShares::new(pool.capacity()),
             error_reserve: ErrorReserve::new(&pool),
-            scans: Scans::new(&pool, env.cores()),
+            scans: Scans::new(&reads, credit_bytes / SCAN_CREDIT_SHARE, env.cores()),
+            reads,
             background: Background::new(env.cores()),
             series_cache: SeriesCache::new(MemoryBudget { credit_bytes }),
             rules: RulesInForce::default(),

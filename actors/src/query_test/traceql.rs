@@ -462,7 +462,7 @@ async fn large_traces_and_details_are_paid_for_or_named_in_the_receipt() {
     );
     assert!(answer.receipt.missing[0].reason.contains("no memory"));
     drop(taken);
-    let _taken = leave(5).unwrap();
+    let _taken = leave(4).unwrap();
     let answer = alone.search(request).await.unwrap();
     assert!(answer.traces.is_empty());
     let reason = &answer.receipt.missing[0].reason;

@@ -433,6 +433,11 @@ pub struct ConnectionPlace {
 pub trait Connections: std::fmt::Debug + Send + Sync {
     /// The place for a client that has connected. Without one the client must wait, and the node reports why.
     fn place(&self, kind: ClientKind) -> Option<ConnectionPlace>;
+
+    /// Whether others may soon need the memory that stalled clients hold.
+    fn is_memory_short(&self) -> bool {
+        false
+    }
 }
 
 /// The active policy file, or the result of checking one.

@@ -45,6 +45,16 @@ impl Turns {
 }
 
 impl Gate {
+    /// The free turns of a tenant that has `most`.
+    pub(crate) fn turns(&self, tenant: &TenantId, most: usize) -> Arc<Semaphore> {
+        let mut tenants = self.tenants.lock();
+        tenants.retain(|_, turns| turns.free.available_permits() < turns.size);
+        let turns = tenants.entry(tenant.clone());
+        let turns = turns.or_insert_with(|| Turns::new(most));
+        turns.resize(most);
+        Arc::clone(&turns.free)
+    }
+
     /// Waits at most `wait_ms` for one of the tenant's turns, of which there are `most`.
     pub(crate) async fn enter(
         &self,
@@ -52,15 +62,7 @@ impl Gate {
         most: usize,
         wait_ms: u64,
     ) -> Result<OwnedSemaphorePermit, PortError> {
-        let free = {
-            let mut tenants = self.tenants.lock();
-            tenants.retain(|_, turns| turns.free.available_permits() < turns.size);
-            let turns = tenants.entry(tenant.clone());
-            let turns = turns.or_insert_with(|| Turns::new(most));
-            turns.resize(most);
-            Arc::clone(&turns.free)
-        };
-        let turn = free.acquire_owned();
+        let turn = self.turns(tenant, most).acquire_owned();
         match tokio::time::timeout(Duration::from_millis(wait_ms), turn).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(PortError {

@@ -59,6 +59,8 @@ pub struct Coordinator {
     gate: Arc<Gate>,
     /// Scans pass it first, so that a dashboard leaves turns for searches.
     scan_gate: Arc<Gate>,
+    /// The large traces that clients of each tenant are reading.
+    pub(crate) fetch_gate: Arc<Gate>,
     /// The highest applied index that another node has reported.
     reported: Arc<AtomicU64>,
 }
@@ -69,6 +71,7 @@ impl Coordinator {
             parts,
             gate: Arc::default(),
             scan_gate: Arc::default(),
+            fetch_gate: Arc::default(),
             reported: Arc::default(),
         }
     }

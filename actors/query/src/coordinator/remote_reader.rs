@@ -9,10 +9,12 @@ use spandrel_model::ports::TraceReader;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{PullTrace, TracePiece};
+use tokio::runtime::Handle;
 
 use super::peer::{Peer, PeerError, WRONG_ANSWER};
 use super::{Coordinator, lookup_deadline};
 use crate::limits::{HOLDERS_RETRY_MS, MAX_PEER_PIECE_BYTES};
+use crate::message::CLOSING_PULL;
 use crate::store::BLOCK_REMOVED;
 
 /// Pulls the pieces of a trace from a reader that another node keeps for this one.
@@ -73,13 +75,17 @@ impl RemoteReader {
         }
     }
 
-    async fn pull(&mut self) -> Result<TracePiece, PortError> {
-        self.pulls += 1;
-        let question = Question::Pull(PullTrace {
+    fn question(&self, number: u64) -> Question {
+        Question::Pull(PullTrace {
             reader: self.reader,
             trace_id: self.trace_id.0.to_vec().into(),
-            number: self.pulls,
-        });
+            number,
+        })
+    }
+
+    async fn pull(&mut self) -> Result<TracePiece, PortError> {
+        self.pulls += 1;
+        let question = self.question(self.pulls);
         let peer = self
             .coordinator
             .peer(self.node, &self.tenant, lookup_deadline());
@@ -98,5 +104,24 @@ impl RemoteReader {
             error.to_string(),
             HOLDERS_RETRY_MS,
         ))
+    }
+}
+
+impl Drop for RemoteReader {
+    /// Returns the credit of the other node. If the message is lost, its reader expires.
+    fn drop(&mut self) {
+        if self.is_done || self.reader == 0 || Handle::try_current().is_err() {
+            return;
+        }
+        let (coordinator, tenant) = (self.coordinator.clone(), self.tenant.clone());
+        let (node, question) = (self.node, self.question(CLOSING_PULL));
+        let close = async move {
+            let peer = coordinator.peer(node, &tenant, lookup_deadline());
+            let _ = peer.call(LinkClass::Control, question).await;
+        };
+        self.coordinator
+            .local()
+            .shared
+            .spawn_job("coordinator", close);
     }
 }

@@ -18,7 +18,7 @@ use crate::coverage::{Part, Times};
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS};
 use crate::plan::{Cells, NodePart};
 
-pub(crate) use self::readers::{Chunks, ReaderOwner, Readers};
+pub(crate) use self::readers::{CLOSING_PULL, Chunks, ReaderOwner, Readers};
 pub(crate) use self::refusal::{SERIES_LIMIT, decode_refusal, encode_refusal};
 
 /// A message of another node that is no valid query or response.

@@ -1,5 +1,5 @@
-//! Readers of traces and sums that other nodes read piece by piece. A reader is closed at its end, or when it was idle for a
-//! while.
+//! Readers of traces and sums that other nodes read piece by piece. A reader is closed at its end, on request, or when it
+//! was idle for a while.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +8,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_link::limits::MAX_ANSWER_BYTES;
+use spandrel_model::credit::Credit;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::TraceReader;
+use spandrel_runtime::Reads;
 use spandrel_runtime::wire::TracePiece;
 use tokio::time::Instant;
 
-use crate::limits::{HOLDERS_RETRY_MS, MAX_PEER_READERS, PEER_READER_IDLE_MS};
+use crate::limits::{
+    HOLDERS_RETRY_MS, MAX_PEER_READERS, PEER_READER_IDLE_MS, SHORT_PEER_READER_IDLE_MS,
+};
 use crate::store::CORRUPT_BLOCK;
+
+/// The number of a pull that closes its reader.
+pub(crate) const CLOSING_PULL: u64 = u64::MAX;
 
 /// Splits the pieces of a reader into messages, and marks the last one.
 pub(crate) struct Chunks {
@@ -81,14 +88,16 @@ struct Held {
     used: Instant,
     /// `None` during a pull.
     chunks: Option<Chunks>,
+    /// `None` for sums, which have paid for themselves.
+    _credit: Option<Credit>,
 }
 
 /// The readers that this node keeps for other nodes.
 ///
 /// Invariants: there are at most [`MAX_PEER_READERS`]. A process uses each id once, and only the owner of a reader can
 /// read it: after a restart, an old id cannot return another trace.
-#[derive(Default)]
 pub(crate) struct Readers {
+    reads: Reads,
     held: Mutex<HeldReaders>,
 }
 
@@ -99,11 +108,17 @@ struct HeldReaders {
 }
 
 impl Readers {
+    pub(crate) fn new(reads: Reads) -> Arc<Self> {
+        let held = Mutex::default();
+        Arc::new(Self { reads, held })
+    }
+
     /// Keeps a reader and returns its id.
     pub(crate) fn hold(
         self: &Arc<Self>,
         owner: ReaderOwner,
         chunks: Chunks,
+        credit: Option<Credit>,
     ) -> Result<u64, PortError> {
         let id = {
             let mut held = self.held.lock();
@@ -122,6 +137,7 @@ impl Readers {
                 pulls: 0,
                 used,
                 chunks: Some(chunks),
+                _credit: credit,
             };
             held.by_id.insert(id, reader);
             id
@@ -149,6 +165,10 @@ impl Readers {
         let mut chunks = {
             let mut held = self.held.lock();
             let reader = held.by_id.get_mut(&id).ok_or_else(gone)?;
+            if reader.owner == *owner && number == CLOSING_PULL {
+                held.by_id.remove(&id);
+                return Ok(TracePiece::default());
+            }
             if reader.owner != *owner || reader.pulls.checked_add(1) != Some(number) {
                 return Err(gone());
             }
@@ -173,9 +193,17 @@ impl Readers {
     /// Closes a reader that was idle for too long. Returns when to check again; `None` if it is closed.
     fn expire(&self, id: u64) -> Option<Instant> {
         let mut held = self.held.lock();
-        let until = held.by_id.get(&id)?.used + Duration::from_millis(PEER_READER_IDLE_MS);
-        if until > Instant::now() {
-            return Some(until);
+        let (used, now) = (held.by_id.get(&id)?.used, Instant::now());
+        let short = Duration::from_millis(SHORT_PEER_READER_IDLE_MS);
+        let is_needed = self.reads.is_recalled() || self.reads.pool.waiting() > 0;
+        let until = used
+            + if is_needed {
+                short
+            } else {
+                Duration::from_millis(PEER_READER_IDLE_MS)
+            };
+        if until > now {
+            return Some(until.min(now + short));
         }
         held.by_id.remove(&id);
         None
@@ -189,6 +217,7 @@ impl Readers {
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
+    use spandrel_model::credit::CreditPool;
 
     use super::*;
 
@@ -243,8 +272,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_owner_reads_each_piece_once_until_the_end() {
-        let readers = Arc::new(Readers::default());
-        let id = readers.hold(owner(2), chunks(&[1, 2]).await).unwrap();
+        let readers = Readers::new(Reads::new(&CreditPool::new(1_000)));
+        let id = readers.hold(owner(2), chunks(&[1, 2]).await, None).unwrap();
         assert!(
             readers.pull(&owner(3), id, 1).await.is_err(),
             "a reader of another node"
@@ -270,12 +299,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn readers_are_bounded_and_expire() {
-        let readers = Arc::new(Readers::default());
+        let readers = Readers::new(Reads::new(&CreditPool::new(1_000)));
         let mut last = 0;
         for _ in 0..MAX_PEER_READERS {
-            last = readers.hold(owner(2), chunks(&[1, 2, 3]).await).unwrap();
+            last = readers
+                .hold(owner(2), chunks(&[1, 2, 3]).await, None)
+                .unwrap();
         }
-        let refused = readers.hold(owner(2), chunks(&[1, 2]).await).unwrap_err();
+        let refused = readers
+            .hold(owner(2), chunks(&[1, 2]).await, None)
+            .unwrap_err();
         assert_eq!(refused.code, "too_many_readers");
         tokio::time::sleep(Duration::from_millis(PEER_READER_IDLE_MS - 1)).await;
         readers.pull(&owner(2), last, 1).await.unwrap();
@@ -285,13 +318,24 @@ mod tests {
         assert_eq!(readers.len(), 0);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_reader_gives_way_to_a_query_that_waits() {
+        let reads = Reads::new(&CreditPool::new(1_000));
+        let readers = Readers::new(reads.clone());
+        let all = reads.pool.try_take(reads.pool.capacity());
+        readers.hold(owner(2), chunks(&[1, 2]).await, all).unwrap();
+        let until = Instant::now() + Duration::from_millis(SHORT_PEER_READER_IDLE_MS + 1);
+        assert!(reads.admit(&TenantId::default(), 10, until).await.is_some());
+        assert_eq!(readers.len(), 0);
+    }
+
     #[tokio::test]
     async fn a_reader_that_fails_is_closed() {
-        let readers = Arc::new(Readers::default());
+        let readers = Readers::new(Reads::new(&CreditPool::new(1_000)));
         let error = PortError::internal("broken");
         let pieces = vec![Bytes::from_static(b"b"), Bytes::from_static(b"a")];
         let pieces = Chunks::open(Box::new(Pieces(pieces, Some(error.clone())))).await;
-        let id = readers.hold(owner(2), pieces.unwrap()).unwrap();
+        let id = readers.hold(owner(2), pieces.unwrap(), None).unwrap();
         assert_eq!(readers.pull(&owner(2), id, 1).await, Err(error));
         assert_eq!(readers.len(), 0);
     }

@@ -521,3 +521,18 @@ fn refusals_keep_their_class_and_code() {
         (ErrorClass::Internal, "peer")
     );
 }
+
+#[test]
+fn more_missing_parts_than_a_node_accepts_are_not_sent() {
+    use crate::limits::MAX_PEER_MISSING_PARTS;
+    use crate::message::{decode_missing, encode_missing};
+
+    let part = crate::coverage::missing_part(NodeId(1), crate::coverage::ALL_TIMES, "late");
+    let mut sent = encode_missing(&vec![part; MAX_PEER_MISSING_PARTS + 1]);
+    assert_eq!(
+        decode_missing(sent.clone()).unwrap().len(),
+        MAX_PEER_MISSING_PARTS
+    );
+    sent.push(sent[0].clone());
+    assert!(decode_missing(sent).is_err());
+}

@@ -42,11 +42,13 @@ use crate::kinds::trace::earlier_parts::{StoredAmong, decode_ids, encode_ids};
 use crate::kinds::trace::message::{OpenedPart, OpenedTrace, encode_decision, encode_trace};
 use crate::limits::{
     HOLDERS_RETRY_MS, MAX_PEER_QUERIES, MAX_PEER_QUERIES_WAITING, MAX_PEER_QUERY_MS,
+    QUERY_CREDIT_BYTES, QUERY_QUEUE_MS,
 };
 use crate::message::{
     Chunks, ReaderOwner, Readers, SERIES_LIMIT, decode_part, decode_trace_id, encode_refusal,
     malformed,
 };
+use crate::paid;
 use crate::plan::NodePart;
 use crate::store::{BLOCK_REMOVED, CORRUPT_BLOCK, ONLY_IN_BLOCKS, QueryPort, Reading, Share};
 
@@ -134,10 +136,10 @@ impl QueryServer {
         cluster: watch::Receiver<Arc<ClusterState>>,
     ) -> Self {
         Self {
+            readers: Readers::new(local.shared.reads.clone()),
             local,
             node,
             cluster,
-            readers: Arc::new(Readers::default()),
             admitted: Arc::new(Semaphore::new(MAX_PEER_QUERIES_WAITING)),
             running: Arc::new(Semaphore::new(MAX_PEER_QUERIES)),
         }
@@ -353,7 +355,9 @@ impl QueryServer {
         let (sums, part) = counted.replace(());
         let (mut opened, chunks) = sums.open(&self.local.shared).await?;
         if !opened.first.last {
-            opened.reader = self.readers.hold(sender.owning(asked.ticket), chunks)?;
+            opened.reader = self
+                .readers
+                .hold(sender.owning(asked.ticket), chunks, None)?;
         }
         Ok(Answer::Series(encode_series(part.with(opened))))
     }
@@ -396,7 +400,15 @@ impl QueryServer {
         let reader = if first.last {
             0
         } else {
-            self.readers.hold(sender.owning(trace_id), chunks)?
+            let until = Instant::now() + Duration::from_millis(QUERY_QUEUE_MS);
+            let credit = paid::admit(
+                &self.local.shared,
+                &sender.tenant,
+                QUERY_CREDIT_BYTES,
+                until,
+            );
+            self.readers
+                .hold(sender.owning(trace_id), chunks, Some(credit.await?))?
         };
         Ok(OpenedTrace::Found(OpenedPart {
             head: found.head,

@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use spandrel_model::credit::Credit;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::ColdReads;
@@ -43,8 +44,10 @@ use spandrel_runtime::{RemovalMark, ScanPermit, Shared};
 use tokio::time::Instant;
 
 use self::archives::Archives;
+use self::task::has_passed;
 use crate::coverage::{Coverage, Fault, Gap, Starts, Times, overlap};
-use crate::limits::SERIES_TRACE_REACH_NANOS;
+use crate::limits::{CREDIT_WAIT_PERCENT, QUERY_CREDIT_BYTES, SERIES_TRACE_REACH_NANOS};
+use crate::paid;
 use crate::plan::{Cells, NodePart};
 
 pub(crate) use self::archives::parts::Loaded;
@@ -58,7 +61,7 @@ pub(crate) use self::names::NameSink;
 pub use self::older_keeps::UpgradeNote;
 pub(crate) use self::port::CORRUPT_BLOCK;
 pub(crate) use self::scan::{Effort, Scanned, SpanSelection, SpanSink, Weights, sums_know};
-pub(crate) use self::task::Task;
+pub(crate) use self::task::{Task, stoppable};
 pub(crate) use self::traces::first_keep::FirstKeep;
 pub(crate) use self::traces::lookup::{
     FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart, unknown_since,
@@ -201,10 +204,17 @@ impl Store {
         self.began + Duration::from_millis(u64::try_from(ms).unwrap_or_default())
     }
 
-    /// Fails once the time is over.
+    /// Waits for the credit of a search or a list.
+    async fn credit(&self) -> Result<Credit, PortError> {
+        let until = self.after_percent(CREDIT_WAIT_PERCENT);
+        paid::admit(&self.shared, &self.tenant, QUERY_CREDIT_BYTES, until).await
+    }
+
+    /// Fails once the time is over, or spans need the memory of queries.
     pub(crate) fn check_time(&self) -> Result<(), Gap> {
         match self.archives.get() {
-            _ if Instant::now() < self.deadline => Ok(()),
+            _ if self.shared.reads.is_recalled() => Err(Gap::Memory),
+            _ if !has_passed(self.deadline) => Ok(()),
             Some(_) if !self.is_local() => Err(Gap::ArchiveTime),
             _ => Err(Gap::Time),
         }

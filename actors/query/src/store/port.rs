@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::archives::{Archives, edition};
 use super::{Reading, ServedTerms, Share, Store};
 use crate::coverage::{Gap, Part, Times};
-use crate::limits::{QUERY_CREDIT_BYTES, READ_ATTEMPTS};
+use crate::limits::READ_ATTEMPTS;
 use crate::plan::Window;
 
 /// Answers queries from the data of one node. Cheap to clone.
@@ -148,20 +148,6 @@ impl QueryPort {
         let oldest = self.shared.gauges.oldest().min(self.shared.env.now());
         let waiting = self.shared.storage.recent.oldest_decision();
         waiting.map_or(oldest, |waiting| waiting.min(oldest))
-    }
-
-    /// Takes the credit for a query, from the same pool as spans.
-    pub(crate) fn credit(
-        &self,
-        tenant: &TenantId,
-    ) -> Result<spandrel_model::credit::Credit, PortError> {
-        self.shared
-            .pool
-            .try_take(QUERY_CREDIT_BYTES)
-            .ok_or_else(|| {
-                let message = "no memory credit left for a query: the node is under pressure";
-                PortError::unavailable("memory", message, PRESSURE_RETRY_MS).with_tenant(tenant)
-            })
     }
 
     /// Sends a request to one shard.

@@ -1,14 +1,18 @@
-//! Runs the blocking work of a query in steps. When the query is dropped, its work ends with the running step.
+//! Runs the blocking work of a query in steps. A step stops when its query is dropped or has run out of time.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use spandrel_model::error::PortError;
-use spandrel_runtime::{ScanPermit, Stage};
+use spandrel_model::stop::{self, StopSignal};
+use spandrel_runtime::{ScanPermit, Shared, Stage};
 use tokio::time::{Instant, timeout_at};
 
 use super::Store;
 use crate::coverage::{Fault, Gap};
+use crate::limits::LAST_STEP_MS;
 
 /// A state that steps on other threads change, one at a time. It outlasts a step that fails or gets no turn.
 pub(crate) struct Task<State> {
@@ -75,7 +79,12 @@ impl<State: Send + 'static> Task<State> {
             let _turn = (turn, spare);
             work(&mut state.lock(), &store)
         };
-        self.store.shared.block(Stage::Query, work).await
+        let done = stoppable(&self.store.shared, self.store.deadline, work).await;
+        done.unwrap_or_else(|| {
+            // Only the step knew what it had taken from the state, so any part of the range may be missing.
+            self.store.note(Gap::Time);
+            Err(Gap::Time.into())
+        })
     }
 
     /// Runs steps until one returns false.
@@ -119,5 +128,76 @@ impl Store {
         let turn = timeout_at(deadline, self.shared.scans.turn(&place)).await;
         let turn = turn.ok().filter(|_| Instant::now() < deadline);
         Ok(Some((turn.ok_or(Gap::Time)?, place)))
+    }
+}
+
+/// Runs blocking work of a query. It stops when this future is dropped, and with `None` soon after the deadline.
+pub(crate) async fn stoppable<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    deadline: Instant,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let signal = StopSignal::default();
+    let own = signal.clone();
+    stop_after(
+        deadline,
+        signal,
+        shared.block(Stage::Query, move || own.run(work)),
+    )
+    .await
+}
+
+async fn stop_after<T>(
+    deadline: Instant,
+    signal: StopSignal,
+    running: impl Future<Output = T>,
+) -> T {
+    let (guard, mut running) = (StopOnDrop(signal), pin!(running));
+    let until = deadline.max(Instant::now()) + Duration::from_millis(LAST_STEP_MS);
+    if let Ok(done) = timeout_at(until, running.as_mut()).await {
+        return done;
+    }
+    drop(guard);
+    running.await
+}
+
+struct StopOnDrop(StopSignal);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+/// Whether a loop in a step has reached its deadline. The step ends here if it was stopped.
+pub(super) fn has_passed(deadline: Instant) -> bool {
+    stop::check();
+    Instant::now() >= deadline
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// A step ran to its end, although its time was over or its client had gone.
+    #[tokio::test(start_paused = true)]
+    async fn a_step_is_stopped_after_the_deadline_or_when_nobody_waits() {
+        let is_stopped = |signal: &StopSignal| signal.clone().run(stop::check).is_none();
+        let after = |ms| Instant::now() + Duration::from_millis(ms);
+        for (step_ms, expected) in [(99 + LAST_STEP_MS, false), (101 + LAST_STEP_MS, true)] {
+            let signal = StopSignal::default();
+            let step = async {
+                sleep(Duration::from_millis(step_ms)).await;
+                is_stopped(&signal)
+            };
+            assert_eq!(stop_after(after(100), signal.clone(), step).await, expected);
+        }
+
+        let signal = StopSignal::default();
+        let step = stop_after(after(100), signal.clone(), std::future::pending::<()>());
+        assert!(timeout_at(after(1), step).await.is_err());
+        assert!(is_stopped(&signal));
     }
 }

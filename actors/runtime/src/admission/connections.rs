@@ -8,6 +8,7 @@ use std::sync::Arc;
 use spandrel_model::credit::CreditPool;
 use spandrel_model::ports::{ClientKind, ConnectionPlace, Connections};
 
+use super::reads::Reads;
 use crate::budget::files::FileBudget;
 use crate::budget::memory::MemoryBudget;
 use crate::limits::{BUFFERED_CONNECTIONS, PAID_CONNECTION_BYTES};
@@ -21,6 +22,7 @@ pub struct ConnectionPlaces {
     /// The connections that take credit.
     paid: Arc<CreditPool>,
     credit: Arc<CreditPool>,
+    reads: Reads,
     bounds: Arc<Bounds>,
 }
 
@@ -46,7 +48,12 @@ fn buffered(memory: MemoryBudget, kind: ClientKind) -> u64 {
 }
 
 impl ConnectionPlaces {
-    pub fn new(files: FileBudget, credit: &Arc<CreditPool>, bounds: &Arc<Bounds>) -> Self {
+    pub fn new(
+        files: FileBudget,
+        credit: &Arc<CreditPool>,
+        reads: &Reads,
+        bounds: &Arc<Bounds>,
+    ) -> Self {
         let credit_bytes = credit.capacity();
         let memory = MemoryBudget { credit_bytes };
         let places = |kind| Places {
@@ -58,6 +65,7 @@ impl ConnectionPlaces {
             queries: places(ClientKind::Query),
             paid: CreditPool::new(memory.paid_connections()),
             credit: Arc::clone(credit),
+            reads: reads.clone(),
             bounds: Arc::clone(bounds),
         }
     }
@@ -102,6 +110,10 @@ impl ConnectionPlaces {
 }
 
 impl Connections for ConnectionPlaces {
+    fn is_memory_short(&self) -> bool {
+        self.reads.is_short()
+    }
+
     fn place(&self, kind: ClientKind) -> Option<ConnectionPlace> {
         let (places, shortage) = match kind {
             ClientKind::Exporter => (&self.exporters, Shortage::ExporterConnections),
@@ -125,7 +137,12 @@ mod tests {
     /// Opens connections of exporters until there is no place.
     fn filled(limit: u64, memory_bytes: u64) -> (ConnectionPlaces, Vec<ConnectionPlace>) {
         let credit = CreditPool::new(MemoryBudget::within(memory_bytes).credit_bytes);
-        let places = ConnectionPlaces::new(FileBudget { limit }, &credit, &Arc::default());
+        let places = ConnectionPlaces::new(
+            FileBudget { limit },
+            &credit,
+            &Reads::new(&credit),
+            &Arc::default(),
+        );
         let open = Vec::from_iter(std::iter::from_fn(|| places.place(ClientKind::Exporter)));
         assert_eq!(open.len() as u64, places.most_exporters());
         (places, open)

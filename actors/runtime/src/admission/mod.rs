@@ -11,4 +11,5 @@ pub(crate) mod error_reserve;
 pub(crate) mod fair_shares;
 pub(crate) mod follower_pressure;
 pub(crate) mod pressure;
+pub(crate) mod reads;
 pub(crate) mod scans;

@@ -10,10 +10,8 @@ use spandrel_model::ids::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::limits::{
-    BUSY_INGEST_MS, IDLE_INGEST_BURST_MS, IDLE_INGEST_SHARE, LOW_PRIORITY_CREDIT_PERCENT,
-    SCAN_ANYTIME_CREDIT_SHARE, SCAN_CORE_SHARE, SCAN_CREDIT_SHARE,
-};
+use super::reads::Reads;
+use crate::limits::{BUSY_INGEST_MS, IDLE_INGEST_BURST_MS, IDLE_INGEST_SHARE, SCAN_CORE_SHARE};
 
 /// The turns of scans. A step of a scan needs a place of its tenant and then a turn.
 ///
@@ -21,7 +19,7 @@ use crate::limits::{
 /// waits for at most one round of its steps.
 #[derive(Debug)]
 pub struct Scans {
-    /// The memory of scans, a part of the node's credit.
+    /// The memory of scans, a part of that of all reads.
     pub pool: Arc<CreditPool>,
     own_cores: usize,
     turns: Arc<Semaphore>,
@@ -41,14 +39,13 @@ pub struct ScanPermit {
 }
 
 impl Scans {
-    pub(crate) fn new(credit: &Arc<CreditPool>, all_cores: usize) -> Self {
+    pub(crate) fn new(reads: &Reads, most_bytes: u64, all_cores: usize) -> Self {
         let cores = (all_cores / SCAN_CORE_SHARE).max(1);
-        let capacity = credit.capacity();
         Self {
-            pool: credit.part(Part {
-                anytime_bytes: capacity / SCAN_ANYTIME_CREDIT_SHARE,
-                most_bytes: capacity / SCAN_CREDIT_SHARE,
-                room_until_bytes: capacity / 100 * LOW_PRIORITY_CREDIT_PERCENT,
+            pool: reads.pool.part(Part {
+                anytime_bytes: most_bytes,
+                most_bytes,
+                room_until_bytes: 0,
             }),
             own_cores: cores,
             turns: Arc::new(Semaphore::new(cores)),
@@ -129,19 +126,19 @@ mod tests {
 
     use super::*;
 
+    fn with_cores(cores: usize) -> Scans {
+        Scans::new(&Reads::new(&CreditPool::new(100)), 50, cores)
+    }
+
     #[test]
     fn scans_get_half_of_the_cores_and_at_least_one() {
-        let cores = |all| {
-            Scans::new(&CreditPool::new(100), all)
-                .turns
-                .available_permits()
-        };
+        let cores = |all| with_cores(all).turns.available_permits();
         assert_eq!([1, 2, 3, 16].map(cores), [1, 1, 1, 8]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn scans_borrow_the_other_cores_only_while_ingest_is_idle() {
-        let scans = Scans::new(&CreditPool::new(100), 4);
+        let scans = with_cores(4);
         let spare = || Vec::from_iter(std::iter::from_fn(|| scans.spare_turn())).len();
         for (percent_of_a_core, expected) in [(0, 2), (10, 2), (50, 0), (400, 0), (0, 2)] {
             for _ in 0..200 {
@@ -154,7 +151,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tenants_alternate_however_many_queries_one_of_them_runs() {
-        let scans = Scans::new(&CreditPool::new(100), 2);
+        let scans = with_cores(2);
         let steps = Mutex::new(String::new());
         let query = async |name: &str| {
             for _ in 0..3 {

@@ -30,7 +30,8 @@ impl IngestPort {
         let entered = quotas.enter(tenant, &limits, nodes);
         entered.map_err(|over| self.over_limit(tenant, &limits, &over, None))?;
         let (pool, shares) = (&self.shared.pool, &self.shared.fair_shares);
-        let used_percent = pool.used().saturating_mul(100) / pool.capacity().max(1);
+        let used_bytes = self.shared.reads.pressing_bytes();
+        let used_percent = used_bytes.saturating_mul(100) / pool.capacity().max(1);
         let decides_early = self.shared.pressure.level() >= 2;
         if shares.is_under_load(used_percent, decides_early)
             && self.shared.has_low_priority(tenant)

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use spandrel_model::error::PortError;
-use spandrel_model::limits::RESERVED_CREDIT_SHARE;
 use spandrel_model::search::Receipt;
 use spandrel_model::settings::VERSION_0_2;
 use spandrel_model::tenancy::{Author, Consent};
@@ -167,8 +166,8 @@ async fn heads_of_21600_parts_stay_within_the_credit() {
     assert_eq!(pool.used(), idle);
 
     // This leaves enough for a search, but not for a head beside it.
-    let left = pool.capacity() / RESERVED_CREDIT_SHARE + QUERY_CREDIT_BYTES + head_bytes / 2;
-    let taken = pool.try_take(pool.capacity() - left).unwrap();
+    let left = QUERY_CREDIT_BYTES + head_bytes / 2;
+    let taken = pool.try_take(pool.capacity() - pool.used() - left).unwrap();
     let receipt = search_order(&node).await;
     assert!(receipt.missing[0].reason.contains("no memory"));
     drop(taken);

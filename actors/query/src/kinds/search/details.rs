@@ -19,7 +19,7 @@ impl DetailBudget {
         Self {
             used: 0,
             most,
-            paid: Paid::new(&shared.pool),
+            paid: Paid::new(shared),
         }
     }
 

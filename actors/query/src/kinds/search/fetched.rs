@@ -13,7 +13,7 @@ use spandrel_model::search::{
     ColdReads, FoundTrace, MissingPart, Receipt, SearchRequest, TraceState,
 };
 use spandrel_model::tenancy::Limit;
-use spandrel_runtime::{Shared, Stage, TraceSpans, describe};
+use spandrel_runtime::{Shared, TraceSpans, describe};
 use tokio::time::{Instant, timeout_at};
 
 use super::evaluation::left_of;
@@ -24,7 +24,7 @@ use crate::limits::{
     COLD_BESIDE_HOT_MS, DIVIDED_FETCHES_AT_ONCE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES,
 };
 use crate::paid::Paid;
-use crate::store::{PlannedSearch, WholeTrace};
+use crate::store::{PlannedSearch, WholeTrace, stoppable};
 
 pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing, count twice or have the figures of one part: if all nodes are up, allow more time or ask for a shorter range";
 
@@ -147,9 +147,8 @@ impl Fetching<'_> {
                     };
                     may_lack_drops = trace.may_lack_drops;
                     let shared = &self.coordinator.local().shared;
-                    shared
-                        .block(Stage::Query, move || work(trace_id, &trace).map(Some))
-                        .await
+                    let done = stoppable(shared, deadline, move || work(trace_id, &trace));
+                    done.await.ok_or(Gap::Time)?.map(Some)
                 };
                 let done: Result<_, Fault> = done.await;
                 (trace_id, done, reads, may_lack_drops)
@@ -210,7 +209,7 @@ impl Fetching<'_> {
         };
         let (mut whole, mut paid) = (
             WholeTrace::default(),
-            Paid::new(&self.coordinator.local().shared.pool),
+            Paid::new(&self.coordinator.local().shared),
         );
         while let Some(piece) = answer.reader.next().await? {
             visit_spans(&piece, &mut |context, span| {

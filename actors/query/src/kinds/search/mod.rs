@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::join;
-use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
+use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
@@ -27,7 +27,6 @@ use spandrel_model::search::{
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::settings::VERSION_0_2;
-use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
@@ -43,9 +42,7 @@ use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Part, Times, missing_part};
-use crate::limits::{
-    BULK_RESULTS, LOOKUP_TIMEOUT_MS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES,
-};
+use crate::limits::{BULK_RESULTS, LOOKUP_TIMEOUT_MS, MAX_ANSWER_DETAIL_BYTES};
 use crate::store::{Reading, Store};
 
 /// The question of one round.
@@ -155,24 +152,10 @@ pub(crate) async fn search_peer(
     peer: &Peer<'_>,
     request: &SearchRequest,
 ) -> Result<Part<FoundPage>, PeerError> {
-    let (bytes, class) = match (request.spans_per_set, request.limit) {
-        (1.., _) => (u64::MAX, LinkClass::Bulk),
-        (0, limit @ BULK_RESULTS..) => (RESULT_CREDIT_BYTES * limit as u64, LinkClass::Bulk),
-        (0, limit) => (RESULT_CREDIT_BYTES * limit as u64, LinkClass::Control),
+    let class = match (request.spans_per_set, request.limit) {
+        (0, ..BULK_RESULTS) => LinkClass::Control,
+        _ => LinkClass::Bulk,
     };
-    let credit = peer
-        .coordinator
-        .local()
-        .shared
-        .pool
-        .try_take(bytes.min(MAX_LINK_MESSAGE_BYTES as u64));
-    let _credit = credit.ok_or_else(|| {
-        PortError::unavailable(
-            "memory",
-            "the node asked has no memory for answers",
-            PRESSURE_RETRY_MS,
-        )
-    })?;
     match peer
         .call(class, encode_question(request, &peer.share.part))
         .await?

@@ -17,7 +17,7 @@ use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, TraceSpans};
 
 use super::selection::{Aggregations, TraceAggregation};
-use crate::coverage::Fault;
+use crate::coverage::{Fault, Gap};
 use crate::paid::Paid;
 use crate::store::{QueryPort, SpanSink, Weights};
 
@@ -292,7 +292,11 @@ impl SpanSink for Adder {
         for one in &Arc::clone(&self.aggregations).of_traces {
             let rows = &mut spans.trace_rows(one.counts_placeholders);
             let all = 0..u32::try_from(rows.len()).unwrap_or(u32::MAX);
-            let mut selected = self.select(one, rows, std::slice::from_ref(&all))?;
+            let mut selected = match self.select(one, rows, std::slice::from_ref(&all)) {
+                // There was no memory for its sets.
+                Err(Fault::Fatal(_)) => Err(Gap::TooLarge(weights.trace(0)).into()),
+                selected => selected,
+            }?;
             if let Some(only) = only {
                 let ids = rows.span_ids()?;
                 selected.retain(|row| only.contains(&ids[*row as usize]));

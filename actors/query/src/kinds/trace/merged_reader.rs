@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Fetch;
 use super::parts::HolderPart;
 use crate::coordinator::{Holders, lookup_deadline};
-use crate::limits::{HOLDERS_RETRY_MS, READ_AHEAD_BYTES};
+use crate::limits::{HOLDERS_RETRY_MS, READ_AHEAD_BYTES, TRACE_PIECE_BYTES};
 use crate::paid::Paid;
 use crate::store::{BLOCK_REMOVED, PieceWriter, TraceHead};
 
@@ -75,7 +75,7 @@ impl MergedReader {
                     .unsalted_since(&state)
                     .is_some_and(|since| since <= keep.decided_at)
             }),
-            paid: Paid::new(&holders.coordinator.local().shared.pool),
+            paid: Paid::new(&holders.coordinator.local().shared),
             fetch,
             holders,
             sources: parts
@@ -122,7 +122,10 @@ impl MergedReader {
     pub(crate) async fn read_ahead(&mut self) -> Result<u32, PortError> {
         let mut bytes = 0;
         while !self.sources.is_empty() && self.pass != Pass::Second {
-            if self.pass == Pass::First && (bytes > READ_AHEAD_BYTES || !self.paid.covers(bytes)) {
+            let reads = &self.holders.coordinator.local().shared.reads;
+            let is_much =
+                bytes > READ_AHEAD_BYTES || (bytes > TRACE_PIECE_BYTES && reads.is_short());
+            if self.pass == Pass::First && (is_much || !self.paid.covers(bytes)) {
                 self.pass = Pass::Counting;
             }
             bytes += self.read_piece().await?;

@@ -5,6 +5,7 @@ pub(crate) mod linked;
 pub(crate) mod merged_reader;
 pub(crate) mod message;
 mod older_keeps;
+mod paid_reader;
 pub(crate) mod parts;
 pub(crate) mod promote;
 

@@ -58,7 +58,7 @@ async fn read_columns(
     let mut reads = reads.await.into_iter().collect::<Result<Vec<_>, _>>()?;
     requests.push(first);
     reads.push(front);
-    let credit = store.shared.pool.try_take(place.facts().page_bytes());
+    let credit = store.shared.reads.pool.try_take(place.facts().page_bytes());
     let credit = credit.ok_or(Gap::Memory)?;
     let page = store.step(move |_| {
         let pieces = reads.iter().flat_map(|read| &read.pieces);

@@ -1,5 +1,7 @@
 //! Fetches a trace from the archives. All its parts are read before the answer begins, so that this can name what it lacks.
+//! Beyond its first piece the trace is held as compressed pages, which are decoded again when they are wanted.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,7 +15,7 @@ use spandrel_model::ports::{TraceExtent, TraceReader};
 use spandrel_model::search::TraceState;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_storage::page::EncodedPage;
+use spandrel_storage::page::{EncodedPage, PlacedFragment};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::parts::fullest;
@@ -22,31 +24,35 @@ use crate::coverage::{Fault, Gap};
 use crate::limits::COLD_REQUESTS_AT_ONCE;
 use crate::paid::Paid;
 use crate::store::Store;
-use crate::store::port::stored_decision;
+use crate::store::port::{storage_error, stored_decision};
 use crate::store::task::Task;
 use crate::store::traces::TraceKey;
 use crate::store::traces::first_keep::FirstKeep;
 use crate::store::traces::lookup::{FoundPart, TraceHead};
 use crate::store::traces::pieces::PieceWriter;
 
-/// The memory for the hash of a span in a set that may be half empty.
-const HASH_BYTES: usize = 20;
+/// The memory for the hash of a span in two sets that may be half empty.
+const HASH_BYTES: usize = 40;
 
 /// The spans of a trace in the archives, each once.
 struct ArchivedTrace {
+    key: TraceKey,
+    before: Option<Lsn>,
     summaries: Vec<TraceSummary>,
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
-    bytes: usize,
+    /// The spans that are in no piece yet, and the pages that have them.
+    unsent: HashSet<u64, FixedState>,
+    later: VecDeque<(Place, Loaded)>,
     paid: Paid,
     has_gaps: bool,
 }
 
 #[async_trait]
-impl TraceReader for ArchivedTrace {
+impl TraceReader for Task<ArchivedTrace> {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        self.pieces.pause_if_ready().await;
-        Ok(self.pieces.rest())
+        let piece = self.step(|trace, _| Ok(trace.piece()?)).await;
+        piece.map_err(storage_error)
     }
 }
 
@@ -64,11 +70,14 @@ impl Store {
         let task = Task::new(
             self,
             ArchivedTrace {
+                key,
+                before,
+                unsent: HashSet::default(),
+                later: VecDeque::new(),
                 summaries: Vec::new(),
                 seen: HashSet::default(),
                 pieces: PieceWriter::default(),
-                bytes: 0,
-                paid: Paid::new(&self.shared.pool),
+                paid: Paid::new(&self.shared),
                 has_gaps: false,
             },
         );
@@ -87,20 +96,31 @@ impl Store {
                             .summaries
                             .extend(all.into_iter().filter(|one| one.trace_id == trace_id))
                     });
+                    let unsent = trace.unsent.len();
                     if let Err(gap) = pages
                         .page(place)
-                        .and_then(|page| trace.add_page(page, key, before))
+                        .and_then(|page| trace.add_page(page))
                         .and(own)
                     {
                         store.note_in(gap, &place.facts().starts(), None);
                         trace.has_gaps = true;
+                    }
+                    if trace.unsent.len() > unsent {
+                        trace.later.push_back((place.clone(), pages.clone()));
                     }
                 }
                 Ok(())
             };
             task.step(add).await?;
         }
-        Ok(task.into_state()?.finish())
+        let head = task.state().head();
+        let has_spans = !task.state().seen.is_empty();
+        let is_found = has_spans || task.state().has_gaps;
+        Ok(is_found.then(|| FoundPart {
+            head,
+            has_spans,
+            reader: Box::new(task),
+        }))
     }
 
     /// The parts of each trace in moved hours. Notes if the catalogue lacks the ids of an archive.
@@ -114,24 +134,41 @@ impl Store {
 }
 
 impl ArchivedTrace {
-    fn add_page(
-        &mut self,
-        page: &EncodedPage,
-        key: TraceKey,
-        before: Option<Lsn>,
-    ) -> Result<(), Gap> {
-        let mut fragments = Vec::from_iter(page.fragments_of(key));
-        fragments.retain(|one| before.is_none_or(|before| one.head.fragment.original() < before));
-        let (mut fits, mut last) = (true, None);
-        page.visit(&fragments, None, &mut |_, context, span| {
-            // A piece repeats resource and scope only where they change.
-            let place = Some(context.resource.as_ptr());
-            let is_new = std::mem::replace(&mut last, place) != place;
-            let of_context = usize::from(is_new) * (context.resource.len() + context.scope.len());
-            let bytes = span.len() + of_context + HASH_BYTES;
-            fits = fits && self.paid.covers(self.bytes + bytes);
-            if fits && self.seen.insert(xxh3_64(span)) {
-                self.bytes += bytes;
+    fn fragments<'a>(&self, page: &'a EncodedPage) -> Vec<&'a PlacedFragment> {
+        let mut fragments = Vec::from_iter(page.fragments_of(self.key));
+        fragments.retain(|one| {
+            self.before
+                .is_none_or(|before| one.head.fragment.original() < before)
+        });
+        fragments
+    }
+
+    fn piece(&mut self) -> Result<Option<Bytes>, Gap> {
+        while !self.pieces.has_piece()
+            && let Some((place, loaded)) = self.later.pop_front()
+        {
+            let page = loaded.page(&place)?;
+            let visited = page.visit(&self.fragments(page), None, &mut |_, context, span| {
+                if self.unsent.remove(&xxh3_64(span)) {
+                    self.pieces.push(context, span);
+                }
+            });
+            visited.map_err(Gap::unreadable)?;
+        }
+        Ok(self.pieces.next().or_else(|| self.pieces.rest()))
+    }
+
+    fn add_page(&mut self, page: &EncodedPage) -> Result<(), Gap> {
+        let mut fits = true;
+        page.visit(&self.fragments(page), None, &mut |_, context, span| {
+            fits = fits && self.paid.covers(self.seen.len() * HASH_BYTES);
+            let hash = xxh3_64(span);
+            if !fits || !self.seen.insert(hash) {
+                return;
+            }
+            if self.pieces.has_piece() {
+                self.unsent.insert(hash);
+            } else {
                 self.pieces.push(context, span);
             }
         })
@@ -139,7 +176,7 @@ impl ArchivedTrace {
         fits.then_some(()).ok_or(Gap::Memory)
     }
 
-    fn finish(self) -> Option<FoundPart> {
+    fn head(&self) -> TraceHead {
         let read = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
         let fullest = fullest(&self.summaries);
         let decisions = fullest
@@ -155,7 +192,7 @@ impl ArchivedTrace {
             decisions.for_each(|other| decision.raise_to(other));
         }
         let extents = self.summaries.iter().filter_map(|summary| summary.extent());
-        let head = TraceHead {
+        TraceHead {
             state: TraceState::Kept,
             decision: decision.as_ref().map(stored_decision),
             is_in_doubt: false,
@@ -163,11 +200,6 @@ impl ArchivedTrace {
             span_count: fullest.map_or(read, |summary| summary.span_count.max(read)),
             extent: extents.reduce(TraceExtent::joined),
             probability: decision.map_or(CERTAIN, |decision| decision.probability),
-        };
-        (read > 0 || self.has_gaps).then(|| FoundPart {
-            head,
-            has_spans: read > 0,
-            reader: Box::new(self),
-        })
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::Bucket;
-use spandrel_storage::archive::{ArchiveId, Head};
+use spandrel_storage::archive::{ArchiveId, Filing, Head};
 
 use super::{Archives, ListedArchive};
 use crate::coverage::Gap;
@@ -35,14 +35,17 @@ impl Archives {
         self.hold(self.shared.cold.catalogue.head(id)?.ok_or(Gap::Lagging)?)
     }
 
-    /// Pays for a head, unless the query holds it already.
+    /// Pays for a head, unless the query holds it already. Every read of an archive begins here.
     pub(super) fn hold(&self, head: Arc<Head>) -> Result<Arc<HeldHead>, Gap> {
         let (mut heads, hash) = (self.heads.lock(), head.entry.id.hash);
         if let Some(held) = heads.get(&hash).and_then(Weak::upgrade) {
             return Ok(held);
         }
-        let mut credit = self.shared.pool.try_take(0).ok_or(Gap::Memory)?;
-        if !credit.try_expand(head.entry.head_memory_bytes() as u64) {
+        if self.shared.cold.catalogue.filing(&head)? != Filing::Right {
+            return Err(Gap::Withheld);
+        }
+        let mut credit = self.shared.reads.pool.try_take(0).ok_or(Gap::Memory)?;
+        if !credit.try_grow(head.entry.head_memory_bytes() as u64) {
             return Err(Gap::Memory);
         }
         let held = Arc::new(HeldHead {

@@ -52,7 +52,7 @@ impl Archives {
         if Instant::now() >= self.deadline {
             return Err(Gap::ArchiveTime);
         }
-        let credit = self.shared.pool.try_take(request.bytes());
+        let credit = self.shared.reads.pool.try_take(request.bytes());
         let credit = credit.ok_or(Gap::Memory)?;
         let pieces = match self.shared.cold.pieces.get(request) {
             Some(pieces) => pieces,

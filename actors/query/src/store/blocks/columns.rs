@@ -15,7 +15,6 @@ use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{Cursor, SearchOrder};
 use spandrel_storage::block::{BlockInfo, FoundFragment};
-use tokio::time::Instant;
 
 use super::pages::PageWalk;
 use super::summaries::{Scanned, judge_summary};
@@ -26,6 +25,7 @@ use crate::limits::{
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate};
+use crate::store::task::has_passed;
 use crate::store::traces::TraceKey;
 
 /// The state of the stored candidates of a round.
@@ -127,7 +127,7 @@ impl ColumnScan {
             }
             self.add(store, request, found)?;
             self.keep_first(cursor);
-            self.is_out_of_time = Instant::now() >= store.after_percent(SCAN_TIME_PERCENT);
+            self.is_out_of_time = has_passed(store.after_percent(SCAN_TIME_PERCENT));
         }
         // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
         // The receipt names the starts that are left, so that a client can go on with them.

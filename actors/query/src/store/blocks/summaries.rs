@@ -14,7 +14,6 @@ use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::summary::TraceSummary;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::{IndexError, IndexQuery};
-use tokio::time::Instant;
 
 use crate::coverage::Gap;
 use crate::limits::SCAN_TIME_PERCENT;
@@ -22,6 +21,7 @@ use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
 use crate::store::port::storage_error;
+use crate::store::task::has_passed;
 
 /// Summaries that are read from a block at a time if the index is behind.
 pub(crate) const SUMMARY_CHUNK: usize = 5_000;
@@ -113,7 +113,7 @@ pub(crate) fn visit_unindexed<'a>(
         let first_in_memory = storage.recent.first_sequence(block.bucket);
         let end = first_in_memory.map_or(block.last_sequence, |first| first - 1);
         while done < end {
-            if Instant::now() >= store.after_percent(SCAN_TIME_PERCENT) {
+            if has_passed(store.after_percent(SCAN_TIME_PERCENT)) {
                 return store.note(Gap::Time);
             }
             done = visit_chunk(store, block, done, visit);

@@ -76,7 +76,7 @@ impl ArchivedCandidates {
             stopped: None,
             is_by_time: false,
             part_share: 0.0,
-            paid: Paid::new(&store.shared.pool),
+            paid: Paid::new(&store.shared),
         };
         if let Some(ids) = &request.plan.ids {
             let ids = Vec::from_iter(ids.iter().copied());

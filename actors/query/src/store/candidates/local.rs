@@ -102,7 +102,7 @@ impl LocalCandidates {
                 only: None,
                 round: None,
                 stopped: None,
-                _credit: store.port.credit(&store.tenant)?,
+                _credit: store.credit().await?,
             },
         );
         if !is_indexed && request.plan.ids.is_none() {

@@ -90,7 +90,7 @@ impl SampledCandidates {
             seen: BTreeSet::new(),
             unsampled: Arc::default(),
             is_sample: false,
-            paid: Paid::new(&store.shared.pool),
+            paid: Paid::new(&store.shared),
         }))
     }
 

@@ -22,6 +22,7 @@ use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
 use crate::store::port::{QueryPort, storage_error};
+use crate::store::task::has_passed;
 use crate::store::traces::TraceKey;
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
@@ -102,7 +103,7 @@ impl DroppedScan {
         let mut bound = self.last_before_cut();
         let mut passed = cursor.unwrap_or(Cursor::FIRST);
         for (place, found) in &self.places {
-            in_time = Instant::now() < round.deadline;
+            in_time = !has_passed(round.deadline);
             if candidates.len() >= round.limit || !in_time {
                 bound = Some(passed);
                 break;
@@ -160,7 +161,7 @@ impl DroppedScan {
         walk.narrow_to(self.wanted_starts(round));
         while let Some(frame) = walk.next() {
             newest = newest.or(walk.position());
-            if self.has_walked && Instant::now() >= round.deadline {
+            if self.has_walked && has_passed(round.deadline) {
                 return Ok(false);
             }
             if !self.has_walked && self.must_stop(round.store, round.walk_deadline) {
@@ -216,7 +217,7 @@ impl DroppedScan {
             () if self.bytes >= MAX_SEARCH_FRAME_BYTES => {
                 store.note(Gap::JournalBytes(MAX_SEARCH_FRAME_BYTES))
             }
-            () if Instant::now() >= deadline => store.note(Gap::Time),
+            () if has_passed(deadline) => store.note(Gap::Time),
             () => return false,
         }
         true

@@ -16,6 +16,7 @@ use crate::coverage::Gap;
 use crate::limits::MAX_SEARCH_FRAME_BYTES;
 use crate::store::Store;
 use crate::store::candidates::{Candidate, Origin};
+use crate::store::task::has_passed;
 
 /// A scan of the journal frames that hold the live candidates of one round.
 pub(crate) struct LiveScan {
@@ -66,7 +67,7 @@ impl LiveScan {
 
     /// Reads the frame of a record. Returns false if it cannot be read or does not hold the record.
     fn walk(&mut self, shard: ShardId, lsn: Lsn, store: &Store) -> Result<bool, Gap> {
-        if Instant::now() >= self.deadline {
+        if has_passed(self.deadline) {
             return Err(Gap::Time);
         }
         let Ok(Some(id)) = store.shared.storage.journal.locate(shard, lsn) else {

@@ -19,7 +19,6 @@ use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::{Frame, JournalError};
-use tokio::time::Instant;
 
 use super::{NameSink, Names};
 use crate::coverage::{Fault, Gap, overlap};
@@ -30,7 +29,7 @@ use crate::store::blocks::starts_of;
 use crate::store::blocks::summaries::visit_unindexed;
 use crate::store::live::frames::oldest_needed;
 use crate::store::port::storage_error;
-use crate::store::task::Task;
+use crate::store::task::{Task, has_passed};
 
 impl<Sink: NameSink> Task<Names<Sink>> {
     pub(crate) async fn list_local(&self) -> Result<(), Fault> {
@@ -97,7 +96,7 @@ impl<Sink: NameSink> Names<Sink> {
         for (shard, live) in live {
             for (trace_id, records) in &live.unlisted {
                 for lsn in records {
-                    if Instant::now() >= store.after_percent(SCAN_TIME_PERCENT) {
+                    if has_passed(store.after_percent(SCAN_TIME_PERCENT)) {
                         return Err(Gap::Time.into());
                     }
                     let mut spans = TraceSpans::default();
@@ -270,7 +269,7 @@ impl<Sink: NameSink> Names<Sink> {
             Vec::from_iter(scopes),
         );
         while pages.latest_start().is_some() && !self.sink.is_full() {
-            if Instant::now() >= store.after_percent(SCAN_TIME_PERCENT) {
+            if has_passed(store.after_percent(SCAN_TIME_PERCENT)) {
                 return Err(Gap::Time);
             }
             pages.read_next(store, |reader, _, contexts| {

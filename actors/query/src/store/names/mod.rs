@@ -46,7 +46,7 @@ impl Store {
         request: &NamesRequest,
         sink: Sink,
     ) -> Result<Sink, PortError> {
-        let _credit = self.port.credit(&self.tenant)?;
+        let _credit = self.credit().await?;
         let names = Names {
             request: Arc::new(request.clone()),
             settings: self.shared.settings.load(),

@@ -41,7 +41,8 @@ impl Scan {
             tasks.push(Task::further(store, Counter::new(self, new_sink()?)?));
         }
         let mut knows_own_spans = store.share.cells == Some(Cells::all(store.port.shard_count()));
-        while !self.pages.lock().is_empty() && store.check_time().is_ok() {
+        let mut stop = store.check_time();
+        while !self.pages.lock().is_empty() && stop.is_ok() {
             if let Some(allowed) = pace.affordable(|| spans_of(&self.pages.lock()), cores) {
                 if !std::mem::replace(&mut knows_own_spans, true) {
                     self.find_own_spans(allowed.planned, cores).await?;
@@ -53,10 +54,11 @@ impl Scan {
                 work.push(task.count_until(pace.next_check()));
             }
             try_join_all(work).await?;
+            stop = store.check_time();
         }
         tasks[0].count_waiting(&Loaded::default()).await?;
         for page in self.pages.lock().drain(..) {
-            store.note_in(Gap::Time, &page.starts, None);
+            store.note_in(stop.clone().err().unwrap_or(Gap::Time), &page.starts, None);
         }
         Ok(tasks)
     }

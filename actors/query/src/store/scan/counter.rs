@@ -14,9 +14,12 @@ use super::repeats::HeldFragment;
 use super::traces::Scattered;
 use super::weights::Run;
 use super::{Scan, SpanSink, Weights};
-use crate::coverage::Fault;
-use crate::limits::{COUNTED_TOGETHER, EVALUATION_BYTES_PER_SPAN, STEP_TRACES};
-use crate::paid::{Paid, no_memory_for_series};
+use crate::coverage::{Fault, Gap};
+use crate::limits::{
+    COUNTED_TOGETHER, EVALUATION_BYTES_PER_SPAN, STEP_TRACES, WHOLE_GROUP_PERCENT,
+    WHOLE_TRACE_PERCENT,
+};
+use crate::paid::Paid;
 use crate::store::archives::parts::{Loaded, Piece};
 use crate::store::task::Task;
 use crate::store::traces::whole::{Group, WholeTrace};
@@ -151,42 +154,41 @@ impl<Sink: SpanSink> Counter<Sink> {
                     .iter()
                     .all(|place| loaded.has(Piece::Page, place))
             });
-            let (whole, fragments): (Vec<_>, Vec<_>) = ready
+            let (mut whole, fragments): (Vec<_>, Vec<_>) = ready
                 .take(COUNTED_TOGETHER)
                 .partition(|one| one.fragment.is_none());
             if whole.is_empty() && fragments.is_empty() {
                 return self.memory.resize(self.own_bytes());
             }
-            store.tolerate(self.count_whole(whole, loaded), &store.starts)?;
+            store.tolerate(self.count_whole(&mut whole, loaded), &store.starts)?;
             store.tolerate(self.count_fragments(&fragments, loaded), &store.starts)?;
         }
     }
 
-    /// A trace that lacks a fragment does not count, because its structure would be wrong.
-    fn count_whole(&mut self, mut traces: Vec<Waiting>, loaded: &Loaded) -> Result<(), Fault> {
-        let (scan, mut paid) = (&self.scan, Paid::for_scan(&self.scan.store.shared, 0)?);
-        let begun = traces
-            .iter_mut()
-            .map(|one| std::mem::take(&mut one.whole))
-            .collect();
-        let located = Vec::from_iter(traces.iter().map(|one| &one.located));
-        let group = Group::new(
-            &scan.store,
-            (&located, begun),
-            (EVALUATION_BYTES_PER_SPAN, usize::MAX),
-            &mut paid,
-        );
-        let read = group
-            .read(loaded, scan.selection.projection.as_ref())
-            .ok_or_else(no_memory_for_series)?;
-        for (one, whole) in traces.iter().zip(read).filter(|(_, whole)| !whole.has_gaps) {
-            let trace_id = one.located.trace_id;
+    /// Counts traces together, or in smaller groups if they do not fit. A trace that does not fit alone is named as a gap, and
+    /// so is one that lacks a fragment, because its structure would be wrong.
+    fn count_whole(&mut self, traces: &mut [Waiting], loaded: &Loaded) -> Result<(), Fault> {
+        let scan = Arc::clone(&self.scan);
+        let (store, mut paid) = (&scan.store, Paid::for_scan(&scan.store.shared, 0)?);
+        let Some(read) = scan.read_whole(traces, loaded, &mut paid) else {
+            drop(paid);
+            if let [trace] = traces {
+                store.note(Gap::TooLarge(trace.located.trace_id));
+                return Ok(());
+            }
+            let mut groups = traces.chunks_mut(traces.len().div_ceil(4));
+            return groups.try_for_each(|group| self.count_whole(group, loaded));
+        };
+        for (trace, whole) in traces.iter().zip(read).filter(|(_, whole)| !whole.has_gaps) {
+            let trace_id = trace.located.trace_id;
             let weights = Weights {
-                factor: one.factor,
-                ..Weights::of_trace(trace_id, scan.weight(trace_id, one.probability))
+                factor: trace.factor,
+                ..Weights::of_trace(trace_id, scan.weight(trace_id, trace.probability))
             };
-            self.sink
-                .add_trace(&whole.spans, &weights, one.only.as_ref())?;
+            let added = self
+                .sink
+                .add_trace(&whole.spans, &weights, trace.only.as_ref());
+            store.tolerate(added, &store.starts)?;
         }
         Ok(())
     }
@@ -244,5 +246,38 @@ impl<Sink: SpanSink> Counter<Sink> {
             factor,
         };
         self.sink.add_spans(rows, selected, &weights)
+    }
+}
+
+impl Scan {
+    /// So many percent of the credit of scans.
+    pub(super) fn credit_percent(&self, percent: usize) -> usize {
+        let capacity = self.store.shared.scans.pool.capacity();
+        usize::try_from(capacity).unwrap_or(usize::MAX) / 100 * percent
+    }
+
+    /// Reads all spans of some traces; `None` if they do not fit. Several traces can then be read again.
+    fn read_whole(
+        &self,
+        traces: &mut [Waiting],
+        loaded: &Loaded,
+        paid: &mut Paid,
+    ) -> Option<Vec<WholeTrace>> {
+        let (begun, most_bytes) = if let [trace] = traces {
+            (
+                vec![std::mem::take(&mut trace.whole)],
+                self.credit_percent(WHOLE_TRACE_PERCENT),
+            )
+        } else {
+            let most_bytes = self.credit_percent(WHOLE_GROUP_PERCENT);
+            let begun = traces.iter().map(|trace| &trace.whole);
+            let begun_bytes: usize = begun.clone().map(|whole| whole.spans.bytes()).sum();
+            (begun_bytes <= most_bytes).then_some(())?;
+            (begun.cloned().collect(), most_bytes)
+        };
+        let located = Vec::from_iter(traces.iter().map(|trace| &trace.located));
+        let bounds = (EVALUATION_BYTES_PER_SPAN, most_bytes);
+        Group::new(&self.store, (&located, begun), bounds, paid)
+            .read(loaded, self.selection.projection.as_ref())
     }
 }

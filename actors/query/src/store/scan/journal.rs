@@ -17,7 +17,7 @@ use super::frames::{BEYOND_LIMIT, LiveFrames, WantedFrame};
 use crate::coverage::{Fault, Gap};
 use crate::limits::{
     EVALUATION_BYTES_PER_SPAN, MAX_SERIES_FRAME_BYTES, SERIES_FRAME_TOLERANCE, SERIES_ROW_BYTES,
-    STEP_FRAME_BYTES, STEP_FRAMES, STEP_TRACES,
+    STEP_FRAME_BYTES, STEP_FRAMES, STEP_TRACES, WHOLE_GROUP_PERCENT, WHOLE_TRACE_PERCENT,
 };
 use crate::paid::Paid;
 use crate::store::Store;
@@ -172,10 +172,39 @@ impl<Sink: SpanSink> JournalScan<Sink> {
             }
         }
         store.note_inspected((self.seen.len() - known) as u64, frame.raw_bytes() as u64);
-        self.memory
-            .resize(self.seen.allocation_size() + self.held_bytes)?;
+        self.pay(store)?;
         self.counter
             .count_messages(&mut rows, &owners, self.factor.unwrap_or(1.0))
+    }
+
+    /// Pays for the hashes and the held traces. Large traces that do not fit are left out, and named as a gap.
+    fn pay(&mut self, store: &Store) -> Result<(), PortError> {
+        loop {
+            let paid = self
+                .memory
+                .resize(self.seen.allocation_size() + self.held_bytes);
+            if paid.is_ok()
+                && self.held_bytes <= self.counter.scan.credit_percent(WHOLE_TRACE_PERCENT)
+            {
+                return paid;
+            }
+            let sizes = self
+                .held
+                .iter()
+                .map(|(key, trace)| (trace.whole.memory_bytes(EVALUATION_BYTES_PER_SPAN), *key));
+            let group_bytes = self.counter.scan.credit_percent(WHOLE_GROUP_PERCENT);
+            let Some((bytes, key)) = sizes.max().filter(|(bytes, _)| *bytes > group_bytes) else {
+                return paid;
+            };
+            let (_, trace_id) = key;
+            self.held.remove(&key);
+            self.held_bytes -= bytes;
+            self.live.traces.remove(&trace_id);
+            self.memory.resize(0)?;
+            // Its stored spans must not be taken for the whole trace.
+            self.counter.scan.claim(trace_id)?;
+            store.note(Gap::TooLarge(trace_id));
+        }
     }
 
     /// Holds a span back if necessary. Returns the probability of its trace if it counts right away.

@@ -7,6 +7,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_model::evaluate::{Projection, TraceQuery};
 use spandrel_model::otlp::RawContext;
+use spandrel_model::stop;
 use spandrel_runtime::{Shared, TraceSpans};
 use spandrel_storage::block::FragmentLocation;
 use spandrel_storage::page::{EncodedPage, PlacedFragment};
@@ -15,15 +16,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Located, by_part};
 use crate::coverage::Gap;
 use crate::limits::{
-    EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES, MAX_GROUP_BYTES,
-    SEARCH_GROUP, UNREDUCED_TRACE_BYTES,
+    EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, FRAGMENTS_READ_AT_ONCE,
+    MAX_EVALUATION_BYTES, MAX_GROUP_BYTES, SEARCH_GROUP, UNREDUCED_TRACE_BYTES,
 };
 use crate::paid::Paid;
 use crate::store::Store;
 use crate::store::archives::parts::Loaded;
 
 /// The spans of a trace.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct WholeTrace {
     pub(crate) spans: TraceSpans,
     /// Some of its spans cannot be read, which the store has noted.
@@ -71,7 +72,7 @@ impl WholeReader {
             span_bytes: EVALUATION_BYTES_PER_SPAN + query.bytes_per_span(),
             projection: query.projection().clone(),
             ahead: VecDeque::new(),
-            paid: Paid::new(&shared.pool),
+            paid: Paid::new(shared),
             together: SEARCH_GROUP,
         }
     }
@@ -89,7 +90,7 @@ impl WholeReader {
             0
         }));
         while !located.is_empty() {
-            self.paid = Paid::new(&store.shared.pool);
+            self.paid = Paid::new(&store.shared);
             let most_bytes = match located.len() {
                 1 => MAX_EVALUATION_BYTES,
                 _ => MAX_GROUP_BYTES,
@@ -205,13 +206,28 @@ impl<'a> Group<'a> {
     }
 
     fn read_fragments(&mut self, traces: &[usize], projection: Option<&Projection>) {
-        let all = traces.iter().filter(|_| self.fits).flat_map(|&at| {
+        let all = traces.iter().flat_map(|&at| {
             self.located[at]
                 .fragments
                 .iter()
                 .map(move |one| (at, one.clone()))
         });
         let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = all.unzip();
+        // A visit cannot end early, and a large trace has many pages.
+        let at_once = FRAGMENTS_READ_AT_ONCE * traces.len().max(1);
+        for (owners, fragments) in owners.chunks(at_once).zip(fragments.chunks(at_once)) {
+            if self.fits {
+                self.visit_fragments(owners, fragments, projection);
+            }
+        }
+    }
+
+    fn visit_fragments(
+        &mut self,
+        owners: &[usize],
+        fragments: &[FragmentLocation],
+        projection: Option<&Projection>,
+    ) {
         let (blocks, mut added) = (
             &self.store.shared.storage.blocks,
             vec![0_u32; fragments.len()],
@@ -222,10 +238,10 @@ impl<'a> Group<'a> {
         };
         // This skips damage and stops at other errors. A fragment that lacks spans then is read again, to learn why.
         let _ = match projection {
-            Some(projection) => blocks.visit_projected(&fragments, projection, &mut push),
-            None => blocks.visit_all(&fragments, &mut push),
+            Some(projection) => blocks.visit_projected(fragments, projection, &mut push),
+            None => blocks.visit_all(fragments, &mut push),
         };
-        for ((fragment, at), added) in fragments.iter().zip(owners).zip(added) {
+        for ((fragment, &at), added) in fragments.iter().zip(owners).zip(added) {
             if added == fragment.rows || !self.fits {
                 continue;
             }
@@ -268,6 +284,7 @@ impl<'a> Group<'a> {
         context: &RawContext<'_>,
         span: &[u8],
     ) {
+        stop::check();
         let trace = &mut self.traces[at];
         if self.fits {
             let before = trace.memory_bytes(self.span_bytes);
