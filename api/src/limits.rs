@@ -384,6 +384,15 @@ pub const FIRST_BYTES_PAUSE_MS: u64 = 20;
 /// for as long: SDKs export every 5 to 60 s on one connection, and an export fails if the connection closes at that
 /// moment.
 pub const HEADER_TIMEOUT_MS: u64 = 90_000;
+/// Milliseconds for which a client may send nothing of its request, or read nothing of its answer. The request then ends.
+pub const STALL_MS: u64 = 30_000;
+/// The same while memory is short. Longer than some repetitions of a lost packet, and as long as exports wait for credit.
+pub const SHORT_STALL_MS: u64 = 5_000;
+/// Milliseconds between two checks of a request that waits for its client.
+pub const STALL_CHECK_MS: u64 = 500;
+/// Most bytes of an answer that are handed to a connection at once, and that wait unsent in its socket. A slow client shows
+/// its progress in such steps.
+pub const SENT_FRAME_BYTES: usize = 64 << 10;
 /// Idle seconds after which the operating system sends TCP keepalive probes.
 pub const TCP_KEEPALIVE_S: u64 = 60;
 /// Milliseconds for which the rest of an unwanted body is read, so that its sender reads the response: 64 MiB at 20

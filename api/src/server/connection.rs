@@ -10,11 +10,11 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Version};
 use axum::response::Response;
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select};
+use futures_util::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use socket2::{SockRef, TcpKeepalive};
 use spandrel_model::credit::CreditPool;
@@ -33,11 +33,12 @@ use crate::limits::{
     FIRST_BYTES_TIMEOUT_MS, FRAME_BYTES, HEADER_TIMEOUT_MS, HTTP1_BUFFER_BYTES, KEEPALIVE_MS,
     KEEPALIVE_TIMEOUT_MS, MAX_CONCURRENT_STREAMS, MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_HEADERS,
     MAX_QUERY_HEADER_BYTES, NARROW_FRAME_BYTES, NARROW_HTTP1_BUFFER_BYTES, NARROW_WINDOW_BYTES,
-    SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
+    SENT_FRAME_BYTES, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
 };
 use crate::server::drain_body::DrainedBody;
 use crate::server::error::ApiError;
 use crate::server::grpc_web;
+use crate::server::stall::{Answer, Upload, WatchedStreams, unless_stalled};
 use crate::server::telemetry;
 use crate::server::tls::{HANDSHAKE, ServerTls};
 use crate::wire::grpc::HTTP2_PREFACE;
@@ -225,13 +226,13 @@ impl Received {
     }
 }
 
-fn builder(windows: &Windows, clients: ClientKind) -> Builder<TokioExecutor> {
+fn builder(windows: &Windows, service: &Service) -> Builder<WatchedStreams> {
     // The credit of a connection with small buffers does not cover a long address.
-    let header_bytes = match (clients, windows.request) {
+    let header_bytes = match (service.clients, windows.request) {
         (ClientKind::Query, usize::MAX) => MAX_QUERY_HEADER_BYTES,
         _ => MAX_HEADER_BYTES,
     };
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(WatchedStreams(Arc::clone(&service.places)));
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -261,6 +262,8 @@ async fn serve_connection(
     let _ = stream.set_nodelay(true);
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(TCP_KEEPALIVE_S));
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+    let unsent_bytes = u32::try_from(SENT_FRAME_BYTES).unwrap_or(u32::MAX);
+    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(unsent_bytes);
     let opened = tokio::select! {
         opened = open(&service, stream, peer) => opened,
         _ = stopped.changed() => None,
@@ -276,7 +279,7 @@ async fn serve_connection(
     });
     let answered = Arc::clone(&received);
     let answer = service_fn(move |request: Request<Incoming>| {
-        let mut request = DrainedBody::wrap(request).map(Body::new);
+        let mut request = DrainedBody::wrap(request).map(Upload::new).map(Body::new);
         let chunk = match request.version() {
             Version::HTTP_2 => windows.frame as usize,
             _ => HTTP1_BUFFER_BYTES,
@@ -288,19 +291,22 @@ async fn serve_connection(
         }
         let answered = Arc::clone(&answered);
         let response = grpc_web::route(router.clone(), request);
+        let response = response.map_ok(|response| response.map(Answer::new));
         response.inspect(move |_| answered.bytes.store(0, Ordering::Relaxed))
     });
-    let builder = builder(windows, service.clients);
+    let builder = builder(windows, &service);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answer));
     let (stop, too_many) = (pin!(stopped.changed()), pin!(received.too_many.notified()));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        _ = select(stop, too_many) => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+    let served = async {
+        tokio::select! {
+            ended = connection.as_mut() => ended,
+            _ = select(stop, too_many) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
     };
-    if let Err(error) = ended {
+    if let Some(Err(error)) = unless_stalled(service.places, served).await {
         tracing::debug!(%peer, %error, "connection failed");
     }
 }

@@ -12,6 +12,7 @@ mod grpc_web;
 pub(crate) mod pieces;
 pub(crate) mod ports;
 pub(crate) mod public_path;
+mod stall;
 pub(crate) mod starting;
 pub(crate) mod telemetry;
 pub(crate) mod tenant;
