@@ -418,7 +418,7 @@ pub const MAX_PUBLIC_PATH_BYTES: usize = 256;
 pub const MAX_QUERY_MESSAGE_BYTES: usize = 256 << 10;
 /// Largest response that the client accepts, in bytes.
 pub const MAX_CLIENT_ANSWER_BYTES: usize = 16 << 20;
-/// Largest trace that the client accepts, in bytes. A trace has at most 5 MB, plus late spans and contexts.
+/// Largest trace that the client holds in memory, in bytes. Late spans can make a trace larger, which is read in pieces.
 pub const MAX_CLIENT_TRACE_BYTES: usize = 256 << 20;
 /// Most bytes of one resource's spans, or of one trace of Jaeger, in a file. Their resource may come after them, so they
 /// are in memory together.

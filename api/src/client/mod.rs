@@ -44,7 +44,7 @@ pub use options::{
     ClientOptions, Credentials, MapParameters, NamesParameters, SearchOptions, SearchParameters,
     SeriesParameters, StatisticsParameters, address_flag,
 };
-pub use query::{TraceReply, is_complete_up_to_cursor, keep_slowest};
+pub use query::{OpenTrace, TraceReply, is_complete_up_to_cursor, keep_slowest};
 
 /// The metadata key of the tenant.
 const TENANT_KEY: &str = "x-scope-orgid";

@@ -1,7 +1,5 @@
 //! Queries by gRPC.
 
-use std::collections::BTreeSet;
-
 use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
@@ -14,8 +12,8 @@ use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchOrder};
 use super::transport::Transport;
 use super::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
 use crate::dto::{
-    Decision, FoundTrace, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
-    TagsResponse, TraceHead,
+    Decision, ErrorDetail, FoundTrace, OperationsResponse, SearchResponse, ServicesResponse,
+    TagValuesResponse, TagsResponse, TraceHead,
 };
 use crate::input::cursor::PageCursor;
 use crate::input::tag::{literal, read_tag};
@@ -36,6 +34,38 @@ pub struct TraceReply {
     pub head: TraceHead,
     /// The bytes of a protobuf `TracesData`.
     pub traces_data: Bytes,
+}
+
+/// A trace whose spans are yet to be read.
+#[derive(Debug)]
+pub struct OpenTrace<'a> {
+    /// Everything except the spans. `cut_by` is complete after the last piece.
+    pub head: TraceHead,
+    client: &'a Client,
+    messages: tonic::Streaming<proto::GetTraceResponse>,
+}
+
+impl OpenTrace<'_> {
+    /// The bytes of a protobuf `TracesData` with further spans; `None` at the end.
+    ///
+    /// # Errors
+    /// As every call.
+    pub async fn next_piece(&mut self) -> Result<Option<Bytes>, ClientError> {
+        let client = self.client;
+        let failure = |status| client.failure(&status);
+        let call = async {
+            while let Some(message) = self.messages.message().await.map_err(failure)? {
+                self.head.cut_by.extend(message.cut_by);
+                self.head.cut_by.sort_unstable();
+                self.head.cut_by.dedup();
+                if let Some(get_trace_response::Part::TracesData(piece)) = message.part {
+                    return Ok(Some(piece));
+                }
+            }
+            Ok(None)
+        };
+        client.in_time(call).await
+    }
 }
 
 impl TraceReply {
@@ -162,48 +192,54 @@ impl Client {
     /// One trace by its id in any form that [`parse_trace_id`] reads.
     ///
     /// # Errors
+    /// As [`Self::open_trace`]. A trace above [`MAX_CLIENT_TRACE_BYTES`] [is too large](ClientError::is_too_large).
+    pub async fn trace(&self, trace_id: &str) -> Result<TraceReply, ClientError> {
+        let call = async {
+            let (mut trace, mut data) = (self.open_trace(trace_id).await?, BytesMut::new());
+            while let Some(piece) = trace.next_piece().await? {
+                if data.len() + piece.len() > MAX_CLIENT_TRACE_BYTES {
+                    return Err(ClientError::from_detail(ErrorDetail {
+                        code: "too_large".to_owned(),
+                        message: format!(
+                            "the trace has over {} MiB: `spandrel export` writes it to files",
+                            MAX_CLIENT_TRACE_BYTES >> 20
+                        ),
+                        ..ErrorDetail::default()
+                    }));
+                }
+                data.extend_from_slice(&piece);
+            }
+            Ok(TraceReply {
+                head: trace.head,
+                traces_data: data.freeze(),
+            })
+        };
+        self.in_time(call).await
+    }
+
+    /// Begins to read a trace of any size. The timeout applies to each piece.
+    ///
+    /// # Errors
     /// [`ClientError::Invalid`] for text that is not an id, [`ClientError::Refused`] with code `not_found` and a reason
     /// when there is no such trace, and as every call.
-    pub async fn trace(&self, trace_id: &str) -> Result<TraceReply, ClientError> {
+    pub async fn open_trace(&self, trace_id: &str) -> Result<OpenTrace<'_>, ClientError> {
         let request = proto::GetTraceRequest {
             trace_id: canonical(trace_id)?,
             tenant: String::new(),
         };
         let call = async {
-            let mut stream = self
-                .queries()
-                .get_trace(self.request(request))
-                .await
-                .map_err(|status| self.failure(&status))?
-                .into_inner();
-            let (mut head, mut data) = (None, BytesMut::new());
-            let mut cut_by = BTreeSet::new();
-            while let Some(message) = stream
-                .message()
-                .await
-                .map_err(|status| self.failure(&status))?
-            {
-                cut_by.extend(message.cut_by);
-                match message.part {
-                    Some(get_trace_response::Part::Head(part)) => head = Some(part),
-                    Some(get_trace_response::Part::TracesData(piece)) => {
-                        if data.len() + piece.len() > MAX_CLIENT_TRACE_BYTES {
-                            return Err(
-                                self.protocol(&"the trace is larger than this client takes")
-                            );
-                        }
-                        data.extend_from_slice(&piece);
-                    }
-                    None => {}
-                }
-            }
-            let head = head.ok_or_else(|| self.protocol(&"no head of the trace came"))?;
-            Ok(TraceReply {
-                head: TraceHead {
-                    cut_by: cut_by.into_iter().collect(),
-                    ..head.into()
-                },
-                traces_data: data.freeze(),
+            let failure = |status| self.failure(&status);
+            let answer = self.queries().get_trace(self.request(request)).await;
+            let mut messages = answer.map_err(failure)?.into_inner();
+            let first = messages.message().await.map_err(failure)?;
+            let Some(get_trace_response::Part::Head(head)) = first.and_then(|first| first.part)
+            else {
+                return Err(self.protocol(&"no head of the trace came"));
+            };
+            Ok(OpenTrace {
+                head: head.into(),
+                client: self,
+                messages,
             })
         };
         self.in_time(call).await

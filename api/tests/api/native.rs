@@ -74,6 +74,25 @@ async fn a_large_trace_is_streamed() {
     assert_eq!(spans, 2_000);
 }
 
+/// The client assumed that no trace has more than its limit, so `export` and `erase` failed on a stuck trace id.
+#[tokio::test]
+async fn the_client_reads_a_trace_beyond_its_limit_in_pieces() {
+    let part = piece(&"x".repeat(1 << 20));
+    let count = spandrel_api::limits::MAX_CLIENT_TRACE_BYTES / part.len() + 1;
+    let node = Node::start(Fake {
+        pieces: vec![part.clone(); count],
+        ..Fake::default()
+    })
+    .await;
+    let client = crate::client::client(&node).await;
+    assert!(client.trace(KEPT).await.unwrap_err().is_too_large());
+    let (mut trace, mut bytes) = (client.open_trace(KEPT).await.unwrap(), 0);
+    while let Some(piece) = trace.next_piece().await.unwrap() {
+        bytes += piece.len();
+    }
+    assert_eq!(bytes, count * part.len());
+}
+
 #[tokio::test]
 async fn a_trace_that_fails_midway_aborts_the_response() {
     let node = Node::start(Fake::default()).await;

@@ -182,7 +182,7 @@ async fn warn_of_unknown(client: &Client, tenant: &TenantId, ids: &[TraceId]) {
 async fn look_up(client: &Client, ids: &[TraceId]) -> anyhow::Result<Traces> {
     let mut traces = Traces::new();
     for id in ids {
-        let row = match client.trace(&id.to_string()).await {
+        let row = match client.open_trace(&id.to_string()).await {
             Ok(trace) => {
                 let start = trace
                     .head
@@ -193,6 +193,9 @@ async fn look_up(client: &Client, ids: &[TraceId]) -> anyhow::Result<Traces> {
                     trace.head.state,
                     trace.head.span_count.to_string(),
                 ]
+            }
+            Err(error) if error.is_too_large() => {
+                [String::new(), "too large to read".to_owned(), String::new()]
             }
             Err(error) => {
                 let absent = error.refusal().filter(|detail| detail.code == "not_found");

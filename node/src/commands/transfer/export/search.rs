@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use spandrel_api::client::{Client, TraceReply};
-use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS};
+use spandrel_api::client::{Client, ClientError, TraceReply};
+use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS, TraceHead};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
@@ -40,13 +40,23 @@ pub(super) async fn export(
         }
         let fetches = stream::iter(new).map(|found| source.fetch(found));
         let mut fetches = fetches.buffered(FETCHES_AT_ONCE);
-        while let Some((start, reply)) = fetches.try_next().await? {
+        let mut large = Vec::new();
+        while let Some((found, reply)) = fetches.try_next().await? {
+            let Some(reply) = reply else {
+                large.push(found);
+                continue;
+            };
+            let start = found.start_time.0;
             open += u64::from(reply.head.state == "open");
             output.totals.traces += 1;
             output.add(start, reply.traces_data).await?;
             output.show(&format!("back to {}", format_second(start)));
         }
         drop(fetches);
+        for found in large {
+            let streamed = source.stream(found, output).await;
+            streamed.with_context(|| format!("the trace {} cannot be fetched", found.trace_id))?;
+        }
         if let Some(rest) = page.rest_before {
             output.show(&format!("back to {}", format_second(rest.0)));
         }
@@ -74,8 +84,30 @@ pub(super) async fn export(
 }
 
 impl Search<'_> {
-    /// The start of a trace, and all its spans.
-    async fn fetch(&self, found: &FoundTrace) -> anyhow::Result<(UnixNanos, TraceReply)> {
+    /// Writes a trace that is too large to hold, piece by piece.
+    async fn stream(&self, found: &FoundTrace, output: &mut Output) -> anyhow::Result<()> {
+        let escaped = |error: ClientError| anyhow!(escape(&error.to_string()));
+        let opened = self
+            .retries
+            .call(async || self.client.open_trace(&found.trace_id).await);
+        let mut trace = opened.await.map_err(escaped)?;
+        ensure!(
+            is_whole(&trace.head),
+            "it is incomplete: {}",
+            reasons(&trace.head.missing)
+        );
+        output.totals.traces += 1;
+        while let Some(piece) = trace.next_piece().await.map_err(escaped)? {
+            output.add(found.start_time.0, piece).await?;
+        }
+        Ok(())
+    }
+
+    /// All spans of a trace; `None` if it is too large to hold.
+    async fn fetch<'a>(
+        &self,
+        found: &'a FoundTrace,
+    ) -> anyhow::Result<(&'a FoundTrace, Option<TraceReply>)> {
         let (id, mut missing) = (&found.trace_id, Vec::new());
         for tried in 0..LEAST_TRIES {
             if tried > 0 {
@@ -85,15 +117,23 @@ impl Search<'_> {
                 .retries
                 .call(async || self.client.trace(id).await)
                 .await;
+            if reply.as_ref().is_err_and(ClientError::is_too_large) {
+                return Ok((found, None));
+            }
             let reply = reply.map_err(|error| anyhow!(escape(&error.to_string())));
             let reply = reply.with_context(|| format!("the trace {id} cannot be fetched"))?;
-            // Spans that had expired when the trace was kept are no part of it.
-            let mut parts = reply.head.missing.iter();
-            if parts.all(|part| part.reason == DROPS_HAVE_EXPIRED) {
-                return Ok((found.start_time.0, reply));
+            if is_whole(&reply.head) {
+                return Ok((found, Some(reply)));
             }
             missing = reply.head.missing;
         }
         bail!("the trace {id} is incomplete: {}", reasons(&missing))
     }
+}
+
+/// Spans that had expired when the trace was kept are no part of it.
+fn is_whole(head: &TraceHead) -> bool {
+    head.missing
+        .iter()
+        .all(|part| part.reason == DROPS_HAVE_EXPIRED)
 }
