@@ -2,6 +2,9 @@
 
 /// Milliseconds between two rounds of the housekeeper.
 pub const HOUSEKEEPING_TICK_MS: u64 = 1_000;
+/// Milliseconds between two checks whether a report about rate limits is due before the next round: a flood of twenty times
+/// its limit spends two seconds of it meanwhile.
+pub const EARLY_REPORT_MS: u64 = 100;
 /// Milliseconds between two rounds of the sweeper: each checks every block.
 pub const SWEEP_MS: u64 = 5_000;
 /// Nanoseconds between two records of the time on disk: ten minutes, which is little beside the day that makes a leap.
@@ -101,9 +104,12 @@ pub const MAX_AGENT_CHARS: usize = 64;
 pub const STRANGER_SECONDS: u64 = 3_600;
 /// Seconds for which a browser stays logged in: a working day.
 pub const SESSION_SECONDS: u64 = 43_200;
-/// Limits of tiers and tenants that one command changes. With all fields, and names of 64 bytes, each has about 200 bytes,
-/// and a command may have half a mebibyte.
+/// Limits of tiers and tenants that one command changes.
 pub const LIMITS_PER_COMMAND: usize = 2_000;
+/// Their bytes in one command, which leaves room for its record of the change.
+pub const COMMAND_UPDATE_BYTES: usize = spandrel_raft::limits::MAX_COMMAND_BYTES - (16 << 10);
+/// Bytes of each in a command besides its name and text: the kind, a version and lengths.
+pub const UPDATE_OVERHEAD_BYTES: usize = 32;
 /// Tenants of one change for which all nodes are asked whether they have traces, while an operator waits. Further ones are
 /// taken to have some.
 pub const TENANTS_ASKED_FOR_TRACES: usize = 100;

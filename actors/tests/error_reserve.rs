@@ -96,7 +96,7 @@ async fn flood(nodes: &[TestNode], error_percent: u64) -> (usize, usize) {
 
 #[tokio::test(start_paused = true)]
 async fn at_five_times_the_limit_all_failed_traces_are_found() {
-    let (_cluster, nodes) = start("spans_per_second: 100").await;
+    let (_cluster, nodes) = start("spans_per_second: 100, burst: 10s").await;
     let (refused, kept) = flood(&nodes, 1).await;
     assert!(refused > 450, "{refused}");
     assert_eq!(kept, refused);
@@ -106,10 +106,11 @@ async fn at_five_times_the_limit_all_failed_traces_are_found() {
 #[tokio::test(start_paused = true)]
 async fn of_many_errors_a_tenth_of_the_limit_is_stored() {
     // All clients send to one node, whose reserve follows its share of the limit.
-    let (_cluster, nodes) = start("spans_per_second: 100").await;
+    let (_cluster, nodes) = start("spans_per_second: 100, burst: 10s").await;
     let (refused, kept) = flood(&nodes[1..2], 5).await;
     assert!(refused > 2_200, "{refused}");
-    assert!((1_100..=1_320).contains(&kept), "{kept}");
+    // Ten a second for two minutes, and the savings of 35 s.
+    assert!((1_350..=1_570).contains(&kept), "{kept}");
     let (tenants, tenant) = (nodes[0].node.tenants(), TenantId::default());
     let losses = tenants.tenant(&tenant).await.unwrap().losses;
     let lost = losses.iter().find(|loss| loss.cause == "error_reserve");

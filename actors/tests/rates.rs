@@ -17,9 +17,10 @@ const LIMIT: u64 = 40;
 /// Seconds for which the clients stay where they are.
 const STAY_SECONDS: u64 = 12;
 
-async fn start(cluster: &Cluster) -> [TestNode; 3] {
+/// Three nodes with the limit, and with these further limits.
+async fn start(cluster: &Cluster, more: &str) -> [TestNode; 3] {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
-    let file = format!("tenants: {{default: {{spans_per_second: {LIMIT}}}}}");
+    let file = format!("tenants: {{default: {{spans_per_second: {LIMIT}, {more}}}}}");
     apply(nodes[0].node.tenants().as_ref(), &file).await;
     pass(5).await;
     nodes
@@ -83,7 +84,7 @@ fn assert_near_the_limit(passed: &[u64]) {
 #[tokio::test(start_paused = true)]
 async fn nobody_below_the_limit_is_refused() {
     let cluster = Cluster::new();
-    let nodes = start(&cluster).await;
+    let nodes = start(&cluster, "burst: 10s").await;
     let rate = LIMIT * 95 / 100;
     let passed = offer(&nodes, rate, &MOVES).await;
     assert!(passed.iter().all(|passed| *passed == rate), "{passed:?}");
@@ -94,7 +95,7 @@ async fn nobody_below_the_limit_is_refused() {
 async fn at_most_a_tenth_more_than_the_limit_passes() {
     for times in [3, 20] {
         let cluster = Cluster::new();
-        let nodes = start(&cluster).await;
+        let nodes = start(&cluster, "burst: 10s").await;
         assert_near_the_limit(&offer(&nodes, times * LIMIT, &MOVES).await);
         let view = nodes[0].node.tenants().tenant(&TenantId::default()).await;
         let shown = view.unwrap().limits[0].now.unwrap() / (times * LIMIT) as f64;
@@ -107,7 +108,7 @@ async fn at_most_a_tenth_more_than_the_limit_passes() {
 async fn the_limit_holds_while_the_leader_is_cut_off() {
     for rate in [LIMIT * 90 / 100, LIMIT * 20] {
         let cluster = Cluster::new();
-        let nodes = start(&cluster).await;
+        let nodes = start(&cluster, "burst: 10s").await;
         assert!(nodes[0].node.settings().leads());
         let partition = async {
             pass(15).await;
@@ -121,6 +122,47 @@ async fn the_limit_holds_while_the_leader_is_cut_off() {
         } else {
             assert_near_the_limit(&passed)
         }
+        stop_all(nodes.map(|node| node.node)).await;
+    }
+}
+
+/// Sends a batch of `rate` spans a second every 30 s, in requests of a second's worth. `node_of` chooses by the number of
+/// the batch and of the request. Returns the spans that passed of each batch.
+async fn offer_batches(
+    nodes: &[TestNode],
+    rate: u8,
+    node_of: fn(usize, usize) -> usize,
+) -> Vec<u64> {
+    let (tenant, mut passed) = (TenantId::default(), Vec::new());
+    for batch in 0..8_u8 {
+        let next = tokio::time::Instant::now() + Duration::from_secs(30);
+        let mut accepted = 0;
+        for request in 0..30 {
+            let spans = (1..=rate).map(|id| span(batch * 30 + request + 1, id, 0));
+            let node = &nodes[node_of(batch.into(), request.into()) % 3];
+            match node.try_send(&tenant, &Vec::from_iter(spans)).await {
+                Ok(outcome) => accepted += outcome.accepted,
+                Err(error) => assert_eq!(error.class, ErrorClass::OverLimit, "{error}"),
+            }
+        }
+        passed.push(accepted);
+        tokio::time::sleep_until(next).await;
+    }
+    passed
+}
+
+/// A node could spend only its part of a burst of ten seconds, so it refused most of a batch below the limit.
+#[tokio::test(start_paused = true)]
+async fn batches_get_the_limit_wherever_they_go() {
+    let by_batch: fn(usize, usize) -> usize = |batch, _| batch;
+    for node_of in [by_batch, |_, request| request] {
+        let cluster = Cluster::new();
+        let nodes = start(&cluster, "").await;
+        assert_eq!(offer_batches(&nodes, 39, node_of).await, [39 * 30; 8]);
+        // Nodes may spend the same savings at once. The next batch then pays the debt.
+        let passed = offer_batches(&nodes, 60, node_of).await;
+        let percent = passed.iter().sum::<u64>() * 100 / (8 * 30 * LIMIT);
+        assert!((95..=110).contains(&percent), "{passed:?}");
         stop_all(nodes.map(|node| node.node)).await;
     }
 }

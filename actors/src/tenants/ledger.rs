@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use spandrel_model::ids::NodeId;
-use spandrel_model::tenancy::{ClusterTokenBucket, Demand, Share, TenantLimits};
+use spandrel_model::tenancy::{ClusterTokenBucket, Demand, RateLimit, Share, TenantLimits};
 use spandrel_runtime::limits::{MAX_SHARED_LIMITS, SHARE_LEASE_MS};
 use spandrel_runtime::quotas::RateKey;
 use tokio::time::Instant;
@@ -13,12 +13,19 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(super) struct Ledger {
     reports: BTreeMap<NodeId, LastReport>,
-    savings: BTreeMap<RateKey, ClusterTokenBucket>,
+    savings: BTreeMap<RateKey, Savings>,
+}
+
+struct Savings {
+    token_bucket: ClusterTokenBucket,
+    booked_at: Instant,
 }
 
 struct LastReport {
     at: Instant,
     offers: HashMap<RateKey, f64>,
+    /// The fraction of each limit that the node got in answer.
+    fractions: HashMap<RateKey, f64>,
 }
 
 impl Ledger {
@@ -32,34 +39,59 @@ impl Ledger {
         now: Instant,
     ) -> Vec<(RateKey, Share)> {
         self.forget_silent(now);
-        let offers = demands
-            .iter()
-            .map(|(key, demand)| (key.clone(), demand.offered));
-        let offers = offers.collect();
-        self.reports.insert(node, LastReport { at: now, offers });
         let rate = |(tenant, limit): &RateKey| limits.of(tenant).rate(*limit, nodes);
         for (key, demand) in &demands {
             if let Some(rate) = rate(key) {
-                let offered = self.offers(key).iter().sum();
-                let savings = self.savings.entry(key.clone()).or_default();
-                savings.book(rate, *demand, offered);
+                self.book(key, rate, *demand, now);
             }
         }
+        let offers = demands
+            .iter()
+            .map(|(key, demand)| (key.clone(), demand.offered));
+        let report = LastReport {
+            at: now,
+            offers: offers.collect(),
+            fractions: HashMap::new(),
+        };
+        self.reports.insert(node, report);
         let asked = demands.iter().map(|(key, _)| key);
         let low = self.savings.iter().filter(|(key, savings)| {
             let is_asked = self.reports[&node].offers.contains_key(key);
-            !is_asked && rate(key).is_some_and(|rate| savings.is_low(rate))
+            !is_asked && rate(key).is_some_and(|rate| savings.token_bucket.is_low(rate))
         });
         let place = self.reports.range(..node).count();
         let shares = asked.chain(low.map(|(key, _)| key)).filter_map(|key| {
             let offers = self.offers(key);
             let share = Share {
                 per_second: rate(key)?.share(*offers.get(place)?, &offers),
-                saved: self.savings.get(key)?.amount(),
+                saved: self.savings.get(key)?.token_bucket.amount(),
             };
             Some((key.clone(), share))
         });
-        shares.take(MAX_SHARED_LIMITS).collect()
+        let shares: Vec<(RateKey, Share)> = shares.take(MAX_SHARED_LIMITS).collect();
+        let fractions = shares.iter().filter_map(|(key, share)| {
+            Some((key.clone(), share.per_second / rate(key)?.per_second))
+        });
+        if let Some(report) = self.reports.get_mut(&node) {
+            report.fractions = fractions.collect();
+        }
+        shares
+    }
+
+    /// Books a demand. Nodes get their shares at different times, so while offers change, the shares do not add up to the
+    /// limit: after a batch to three nodes they lack about 5 %. The savings make up for that.
+    #[allow(clippy::cast_precision_loss)] // there are few nodes
+    fn book(&mut self, key: &RateKey, rate: RateLimit, demand: Demand, now: Instant) {
+        let reports = self.reports.values();
+        let assigned: f64 = reports.filter_map(|report| report.fractions.get(key)).sum();
+        let reporting = (self.reports.len() as f64 / rate.nodes.max(1) as f64).min(1.0);
+        let savings = self.savings.entry(key.clone()).or_insert(Savings {
+            token_bucket: ClusterTokenBucket::default(),
+            booked_at: now,
+        });
+        let passed = now.duration_since(std::mem::replace(&mut savings.booked_at, now));
+        let unassigned = (reporting - assigned) * rate.per_second * passed.as_secs_f64();
+        savings.token_bucket.book(rate, demand, unassigned);
     }
 
     /// Forgets nodes whose shares have ended, and limits that no other node reports.

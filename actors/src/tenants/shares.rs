@@ -1,12 +1,14 @@
-//! Divides the rate limits of tenants among the nodes. Each node reports once a second what it was offered; the leader of
-//! the settings answers with the node's share, which is valid for some seconds. A node without a share uses an equal part
-//! of the limit, and the leader keeps that part back for every node that is silent.
+//! Divides the rate limits of tenants among the nodes. Each node reports what it was offered: once a second, and sooner
+//! while it changes a tenant's savings quickly. The leader of the settings answers with the node's share, which is valid for
+//! some seconds. A node without a share uses an equal part of the limit, and the leader keeps that part back for every node
+//! that is silent.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::tenancy::{Demand, Limit, Share};
+use spandrel_model::tenancy::{Demand, Limit, Share, TenantLimits};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Shared;
 use spandrel_runtime::quotas::RateKey;
@@ -17,6 +19,7 @@ use tokio::time::Instant;
 use super::ledger::Ledger;
 use super::peers::Peers;
 use super::steering::Steering;
+use crate::limits::{EARLY_REPORT_MS, HOUSEKEEPING_TICK_MS};
 
 /// Renews the shares of a node, and divides the limits while it leads.
 pub(crate) struct Shares {
@@ -24,6 +27,8 @@ pub(crate) struct Shares {
     peers: Peers,
     ledger: Mutex<Ledger>,
     steering: Mutex<Steering>,
+    /// Held while a report is under way: a second one would repeat what the first has not got confirmed.
+    reporting: tokio::sync::Mutex<()>,
 }
 
 impl Shares {
@@ -33,11 +38,13 @@ impl Shares {
             peers,
             ledger: Mutex::default(),
             steering: Mutex::default(),
+            reporting: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Reports what this node was offered, and uses the shares and sampling probabilities that it gets.
+    /// Makes the reports of one round of the housekeeper.
     pub(crate) async fn renew(&self) {
+        let next_round = Instant::now() + Duration::from_millis(HOUSEKEEPING_TICK_MS);
         let state = self.peers.member.settings.state();
         let limits = self.shared.quotas.limits(&state);
         self.shared.quotas.update(&limits);
@@ -49,10 +56,24 @@ impl Shares {
             return;
         }
         let nodes = state.running_nodes();
-        let report = Report {
-            demands: self.shared.quotas.demands(&limits, nodes),
-            services: self.shared.samplers.seen(&state),
-        };
+        let services = self.shared.samplers.seen(&state);
+        self.report(&limits, nodes, services).await;
+        let pause = Duration::from_millis(EARLY_REPORT_MS);
+        while has_limits && Instant::now() + pause < next_round {
+            tokio::time::sleep(pause).await;
+            let limits = self.shared.quotas.last_limits();
+            if self.shared.quotas.is_report_due(&limits, nodes) {
+                // Without the services: the leader averages their rates over evenly spaced reports.
+                self.report(&limits, nodes, Vec::new()).await;
+            }
+        }
+    }
+
+    /// Reports what this node was offered, and uses the shares and sampling probabilities that it gets.
+    async fn report(&self, limits: &TenantLimits, nodes: usize, services: Vec<SampledService>) {
+        let _reporting = self.reporting.lock().await;
+        let demands = self.shared.quotas.demands(limits, nodes);
+        let report = Report { demands, services };
         let me = self.peers.member.node();
         let answer = match self.peers.member.settings.leader() {
             Some(leader) if leader == me => Some(self.answer(me, report)),
@@ -64,7 +85,7 @@ impl Shares {
             probabilities,
         }) = answer
         {
-            self.shared.quotas.adopt(shares, &limits, nodes);
+            self.shared.quotas.adopt(shares, limits, nodes);
             self.shared.samplers.adopt(probabilities);
         }
     }

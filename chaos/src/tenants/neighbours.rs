@@ -118,7 +118,7 @@ impl Neighbours {
         };
         let cluster = ClusterProcess::start(options).await?;
         let (limit, reserve) = (&self.limit, &self.error_reserve);
-        let noisy = format!("{{spans_per_second: {limit}, error_reserve: {reserve}}}");
+        let noisy = format!("{{spans_per_second: {limit}, burst: 10s, error_reserve: {reserve}}}");
         let file = format!("tenants: {{quiet: {{}}, noisy: {noisy}}}");
         // At each node: it answers once it knows the tenants.
         for place in 0..cluster.len() {

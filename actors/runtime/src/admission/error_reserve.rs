@@ -16,11 +16,13 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::limits::{
-    BACKLOG_CREDIT_PERCENT, ERROR_RESERVE_SECONDS, FULL_NODE_RATE_SHARE,
-    REFUSED_ANYTIME_CREDIT_SHARE, REFUSED_CREDIT_SHARE, REFUSED_READ_FACTOR, REFUSED_READ_SECONDS,
-    REFUSED_READ_SHARE, REMEMBERED_ERROR_SPANS,
+    BACKLOG_CREDIT_PERCENT, FULL_NODE_RATE_SHARE, REFUSED_ANYTIME_CREDIT_SHARE,
+    REFUSED_CREDIT_SHARE, REFUSED_READ_FACTOR, REFUSED_READ_SECONDS, REFUSED_READ_SHARE,
+    REMEMBERED_ERROR_SPANS,
 };
 use crate::quotas::NodeRates;
+
+const ERROR_RESERVE_SECONDS: f64 = 35.0;
 
 pub struct ErrorReserve {
     /// Memory for refused requests: a part of the node's credit.
@@ -100,6 +102,9 @@ impl ErrorReserve {
         let of_node = bytes as f64 * tenants / self.read_bytes_per_second;
         let of_limit = seconds(terms.rates, spans, bytes) / REFUSED_READ_FACTOR;
         let levels = Levels::of(&mut table.tenants, tenant, self.begun.elapsed());
+        if terms.is_node_full {
+            levels.reading = levels.reading.min(REFUSED_READ_SECONDS);
+        }
         levels.reading -= if terms.is_node_full || spans == 0 {
             of_node
         } else {
@@ -172,13 +177,13 @@ impl Levels {
         now: Duration,
     ) -> &'a mut Self {
         let levels = tenants.entry(tenant.clone()).or_insert(Self {
-            reading: REFUSED_READ_SECONDS,
+            reading: ERROR_RESERVE_SECONDS,
             storing: ERROR_RESERVE_SECONDS,
             at: now,
         });
         let passed = now.saturating_sub(levels.at);
         levels.at += passed;
-        levels.reading = (levels.reading + passed.as_secs_f64()).min(REFUSED_READ_SECONDS);
+        levels.reading = (levels.reading + passed.as_secs_f64()).min(ERROR_RESERVE_SECONDS);
         levels.storing = (levels.storing + passed.as_secs_f64()).min(ERROR_RESERVE_SECONDS);
         levels
     }
@@ -270,7 +275,7 @@ mod tests {
     async fn a_tenth_of_the_limit_is_stored() {
         let (reserve, flood) = (reserve(), batch("shop", 0..5_000));
         let errors = reserve.take(&flood, terms(1_000.0, false));
-        assert_near(errors.new.len(), 1_000);
+        assert_near(errors.new.len(), 3_500);
         assert_eq!(errors.new.len() as u64 + errors.refused, 5_000);
         assert!(errors.new.iter().all(|one| one.status == StatusCode::Error));
         let other = reserve.take(&batch("team", 0..10), terms(1_000.0, false));
@@ -283,16 +288,16 @@ mod tests {
     async fn the_tenants_of_a_full_node_share_one_reserve() {
         let reserve = reserve();
         let stored = |tenant| {
-            let errors = reserve.take(&batch(tenant, 0..10_000), terms(f64::INFINITY, true));
+            let errors = reserve.take(&batch(tenant, 0..30_000), terms(f64::INFINITY, true));
             errors.new.len()
         };
-        assert_near(stored("shop"), 8_000);
+        assert_near(stored("shop"), 28_000);
         stored("team");
         advance(SECOND).await;
         assert_near(stored("shop"), 400);
-        advance(20 * SECOND).await;
+        advance(40 * SECOND).await;
         reserve.forget_idle_tenants();
-        assert_near(stored("shop"), 8_000);
+        assert_near(stored("shop"), 28_000);
     }
 
     #[tokio::test(start_paused = true)]
@@ -313,19 +318,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn little_of_a_flood_is_read() {
         // Requests of 1,000 spans that are read in a second: of 8 MB, or of ten times the limit if that is more.
-        for (limit, is_node_full, expected) in [
-            (100.0, false, 16),
-            (5_000.0, false, 50),
-            (5_000.0, true, 16),
+        for (limit, is_node_full, expected, seconds_at_once) in [
+            (100.0, false, 16, 35),
+            (5_000.0, false, 50, 35),
+            (5_000.0, true, 16, 2),
         ] {
             let (reserve, tenant) = (reserve(), TenantId::default());
             let read = || {
-                let requests = (0..1_000).take_while(|_| reserve.may_read(&tenant));
+                let requests = (0..2_000).take_while(|_| reserve.may_read(&tenant));
                 let terms = terms(limit, is_node_full);
                 let count = |_: &u32| reserve.count_read(&tenant, terms, 1_000, 500_000);
                 requests.inspect(count).count()
             };
-            assert_near(read(), 2 * expected);
+            assert_near(read(), seconds_at_once * expected);
             advance(SECOND).await;
             assert_near(read(), expected);
         }

@@ -324,6 +324,13 @@ impl Quotas {
         table.services = services;
     }
 
+    /// Whether the next report should not wait for the next second.
+    pub fn is_report_due(&self, limits: &TenantLimits, nodes: usize) -> bool {
+        let (now, mut table) = (self.now(), self.table.lock());
+        let mut tenants = table.tenants.iter_mut();
+        tenants.any(|(tenant, tenant_use)| tenant_use.is_report_due(limits.of(tenant), nodes, now))
+    }
+
     /// The next report to the leader: the limits of which this node is offered the largest parts.
     pub fn demands(&self, limits: &TenantLimits, nodes: usize) -> Vec<(RateKey, Demand)> {
         let (now, mut demands) = (self.now(), Vec::new());

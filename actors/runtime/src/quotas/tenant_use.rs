@@ -127,7 +127,24 @@ impl TenantUse {
         let demand = self
             .token_bucket(limit, rate, now)
             .report(rate, offered, now);
-        (self.bytes.per_second(now) >= 1.0).then_some(demand)
+        self.has_sent_lately(now).then_some(demand)
+    }
+
+    fn has_sent_lately(&self, now: Duration) -> bool {
+        self.bytes.per_second(now) >= 1.0
+    }
+
+    pub(super) fn is_report_due(
+        &mut self,
+        limits: &EffectiveLimits,
+        nodes: usize,
+        now: Duration,
+    ) -> bool {
+        self.has_sent_lately(now)
+            && self.token_buckets.iter_mut().any(|(limit, token_bucket)| {
+                let rate = limits.rate(*limit, nodes);
+                rate.is_some_and(|rate| token_bucket.is_report_due(rate, now))
+            })
     }
 
     /// Uses the leader's answer.

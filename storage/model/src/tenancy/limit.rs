@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::amount::{format_period, format_size, parse_period, parse_size};
 use crate::limits::MAX_INDEX_KEYS;
 use crate::settings::{VERSION_0_1, VERSION_0_2, VERSION_0_3};
+use crate::tenancy::BATCH_SECONDS;
 
 /// A limit that tenants and tiers can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -166,7 +167,8 @@ impl Limit {
             | Self::IndexKeys
             | Self::StoredBytes
             | Self::KeptBytesPerDay => Setting::Unlimited,
-            Self::Burst | Self::ErrorReserve => Setting::Of(10),
+            Self::Burst => Setting::Of(BATCH_SECONDS),
+            Self::ErrorReserve => Setting::Of(10),
             Self::Queries => Setting::Of(16),
             Self::Weight => Setting::Of(1),
             Self::Retention => Setting::Of(retention_seconds),

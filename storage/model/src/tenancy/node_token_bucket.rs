@@ -4,8 +4,14 @@ use std::time::Duration;
 
 use super::shares::{Demand, RateLimit, Share};
 
+/// The share of the savings, or of a second of the limit if that is more, by which nodes change them unreported.
+const UNREPORTED_SHARE: f64 = 0.2;
+
 /// A token bucket in units of its limit. A request passes while its level is above zero, and may lower it below: a
 /// request larger than the burst is late, not impossible.
+///
+/// The level stands for all savings of the tenant, because a whole batch may come to any node. What several nodes spend
+/// before they hear of each other becomes a debt, which [early reports](Self::is_report_due) keep small.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct NodeTokenBucket {
     level: f64,
@@ -26,7 +32,7 @@ impl NodeTokenBucket {
     #[must_use]
     pub fn full(limit: RateLimit, now: Duration) -> Self {
         Self {
-            level: limit.equal_part() * limit.burst_seconds,
+            level: limit.burst(),
             unused: 0.0,
             unconfirmed: 0.0,
             per_second: limit.per_second,
@@ -42,7 +48,7 @@ impl NodeTokenBucket {
             return None;
         }
         // Not by the share itself: a small one grows as soon as the leader hears of these requests.
-        let seconds = -self.level / (limit.per_second * self.part_of_savings(limit));
+        let seconds = -self.level / f64::midpoint(self.rate(limit), limit.equal_part());
         Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
     }
 
@@ -50,6 +56,14 @@ impl NodeTokenBucket {
     pub fn lower(&mut self, amount: f64) {
         self.level -= amount;
         self.unused -= amount;
+    }
+
+    /// Whether the use of this node has changed the savings so much that the other nodes should hear of it at once.
+    #[allow(clippy::cast_precision_loss)] // there are few nodes
+    pub fn is_report_due(&mut self, limit: RateLimit, now: Duration) -> bool {
+        self.rise(limit, now);
+        let scale = limit.per_second.max(self.level / limit.nodes.max(1) as f64);
+        self.unused.abs() > scale * UNREPORTED_SHARE
     }
 
     /// The next report to the leader, of a node that is `offered` so much a second.
@@ -60,11 +74,7 @@ impl NodeTokenBucket {
         Demand {
             offered,
             unused,
-            saved: if self.level > 0.0 {
-                self.level / self.part_of_savings(limit)
-            } else {
-                self.level
-            },
+            saved: self.level,
         }
     }
 
@@ -74,7 +84,7 @@ impl NodeTokenBucket {
         self.unconfirmed = 0.0;
         self.share = Some((share.per_second, now + lease));
         let part = if share.saved > 0.0 {
-            self.part_of_savings(limit)
+            1.0
         } else {
             // All nodes have paid off their part of a debt at the same time.
             self.rate(limit) / limit.per_second
@@ -93,7 +103,7 @@ impl NodeTokenBucket {
         self.share = self.share.filter(|(_, until)| self.at < *until);
         let risen = self.rate(limit) * passed.as_secs_f64();
         self.unused += risen;
-        self.level = (self.level + risen).min(limit.burst() * self.part_of_savings(limit));
+        self.level = (self.level + risen).min(limit.burst());
     }
 
     /// The rate of this node: its share while it has one, else an equal part.
@@ -101,12 +111,6 @@ impl NodeTokenBucket {
     pub fn rate(&self, limit: RateLimit) -> f64 {
         let share = self.share.map(|(rate, _)| rate.min(limit.per_second));
         share.unwrap_or(limit.equal_part())
-    }
-
-    /// The part of the tenant's savings that this node may spend. Half of them follow the shares; the other half is
-    /// divided evenly, for clients that move to another node.
-    fn part_of_savings(&self, limit: RateLimit) -> f64 {
-        f64::midpoint(self.rate(limit), limit.equal_part()) / limit.per_second
     }
 }
 

@@ -69,21 +69,17 @@ pub struct ClusterTokenBucket {
     per_second: f64,
 }
 
-/// A tenant that offers this multiple of its limit saves only by accident, while shares follow its clients.
-const FLOOD: f64 = 2.0;
-/// Seconds of its limit that such a tenant can save: spent at once, they are 3 % of ten seconds.
-const FLOOD_SAVINGS_SECONDS: f64 = 0.3;
+/// Below this share of the burst, a node that a batch comes to must know the savings.
+const LOW_SHARE: f64 = 0.9;
 
 impl ClusterTokenBucket {
-    /// Books the report of a node. `offered` is the sum over all nodes.
-    pub fn book(&mut self, limit: RateLimit, demand: Demand, offered: f64) {
-        let little = limit.per_second * FLOOD_SAVINGS_SECONDS;
-        let is_flood = offered > FLOOD * limit.per_second;
+    /// Books the report of a node. `unassigned` is the amount by which all shares together have fallen short of the limit
+    /// since the last report of any node; negative if they have exceeded it.
+    pub fn book(&mut self, limit: RateLimit, demand: Demand, unassigned: f64) {
         let factor = limit.lowered_from(std::mem::replace(&mut self.per_second, limit.per_second));
-        let saved = match self.amount.map(|saved| saved * factor) {
+        let saved = match self.amount {
             None => demand.saved,
-            Some(saved) if is_flood && saved <= little => (saved + demand.unused).min(little),
-            Some(saved) => saved + demand.unused,
+            Some(saved) => saved * factor + demand.unused + unassigned,
         };
         self.amount = Some(saved.min(limit.burst()));
     }
@@ -97,7 +93,7 @@ impl ClusterTokenBucket {
     /// Whether nodes without clients of the tenant need a share too: without one, they begin with a full token bucket.
     #[must_use]
     pub fn is_low(self, limit: RateLimit) -> bool {
-        self.amount() < limit.burst() / 2.0
+        self.amount() < limit.burst() * LOW_SHARE
     }
 }
 
