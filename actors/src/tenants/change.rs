@@ -14,6 +14,7 @@ use spandrel_runtime::history::SHORTENED;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Env, RequiredVersion, required_version};
 
+use crate::limits::{COMMAND_UPDATE_BYTES, LIMITS_PER_COMMAND, UPDATE_OVERHEAD_BYTES};
 use crate::membership::Member;
 
 /// Proposes changes. Each method returns once this node has applied the change.
@@ -217,6 +218,23 @@ impl Changes {
         let others = others.filter(|node| **node != self.member.node() && !speaks(node));
         others.copied().collect()
     }
+}
+
+/// Divides updates into groups that each fit a command.
+pub(super) fn command_groups(mut updates: &[Update]) -> impl Iterator<Item = &[Update]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = updates
+            .iter()
+            .take(LIMITS_PER_COMMAND)
+            .take_while(|update| {
+                let text_bytes = update.text.as_ref().map_or(0, String::len);
+                bytes += update.name.len() + text_bytes + UPDATE_OVERHEAD_BYTES;
+                bytes <= COMMAND_UPDATE_BYTES
+            });
+        let count = fitting.count().max(1);
+        updates.split_off(..count)
+    })
 }
 
 fn older_nodes(behind: &[NodeId]) -> PortError {

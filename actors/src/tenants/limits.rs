@@ -23,11 +23,12 @@ use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
+use super::change::command_groups;
 use super::deletion::check_free;
 use super::peers::Peers;
 use super::server::use_from_wire;
 use super::{Changes, keys};
-use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
+use crate::limits::PROPOSALS_AT_ONCE;
 
 pub(crate) struct TenantsPort {
     pub(crate) shared: Arc<Shared>,
@@ -315,7 +316,7 @@ impl Tenants for TenantsPort {
             return Ok(applied);
         }
         self.create(author, missing).await?;
-        for some in updates.chunks(LIMITS_PER_COMMAND) {
+        for some in command_groups(&updates) {
             self.store(author, some).await?;
         }
         Ok(applied)

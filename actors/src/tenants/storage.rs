@@ -17,8 +17,9 @@ use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
 use super::Changes;
+use super::change::command_groups;
 use super::peers::Peers;
-use crate::limits::{LIMITS_PER_COMMAND, MAX_REPORTED_HOURS, STORAGE_CHECK_MS};
+use crate::limits::{MAX_REPORTED_HOURS, STORAGE_CHECK_MS};
 
 pub(crate) struct StorageLimits {
     pub(crate) shared: Arc<Shared>,
@@ -52,7 +53,7 @@ impl StorageLimits {
             return;
         };
         let updates = self.updates(&state, &limits, hours);
-        for some in updates.chunks(LIMITS_PER_COMMAND) {
+        for some in command_groups(&updates) {
             if let Err(error) = self.changes.store_all(&author, some, &unrecorded).await {
                 tracing::warn!(%error, "the limits on stored bytes are not enforced: the next attempt is soon");
             }
