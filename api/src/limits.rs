@@ -3,11 +3,13 @@
 /// Default limit on the size of an export request in bytes, compressed and decompressed: the value that OTLP
 /// recommends.
 pub const DEFAULT_MAX_REQUEST_BYTES: usize = 64 << 20;
-/// Most bytes of output per byte of a compressed body: spans compress 10 to 40 times, a decompression bomb a thousand
-/// times.
-pub const MAX_COMPRESSION_RATIO: usize = 200;
-/// Output size in bytes from which the ratio is checked: small repetitive requests compress extremely well.
-pub const RATIO_CHECKED_FROM_BYTES: usize = 1 << 20;
+/// Most bytes of output per byte of a deflate stream: a match of 258 bytes takes two bits.
+pub const MAX_DEFLATE_RATIO: usize = 1_032;
+/// A zstd body that states no size gets a buffer for all that its blocks could hold, if that is at most so many times its
+/// size. Otherwise the buffer grows with the output, which takes a window besides.
+pub const ONE_PASS_RATIO: usize = 200;
+/// Bytes of such a buffer that any body may get.
+pub const ONE_PASS_BYTES: usize = 1 << 20;
 /// Bytes of output per byte of a deflate body for which an export waits in advance. The format does not state its size.
 pub const EXPECTED_DEFLATE_RATIO: usize = 16;
 /// Most bytes of that guess: more than a batch of an SDK, and little enough that the smallest node can grant it.
@@ -27,9 +29,10 @@ pub const MAX_NAMED_PARTS: usize = 256;
 pub const NAME_PARTS_TIMEOUT_MS: u64 = 500;
 /// JSON bodies above this many bytes are transcoded off the network threads.
 pub const OFFLOAD_BYTES: usize = 256 << 10;
-/// Compressed bodies above this many bytes are decompressed off the network threads. At the greatest ratio such a body
-/// has 6 MiB of output.
+/// Compressed bodies above this many bytes are decompressed off the network threads.
 pub const OFFLOAD_COMPRESSED_BYTES: usize = 32 << 10;
+/// So are smaller ones that could have more than this many bytes of output.
+pub const OFFLOAD_OUTPUT_BYTES: usize = 6 << 20;
 /// Deepest nesting of JSON that is transcoded: seven messages lead to an attribute value, which nests at most 16
 /// deep (two levels of JSON each); serde_json itself stops at 128.
 pub const MAX_JSON_DEPTH: usize = 96;

@@ -6,12 +6,6 @@ use spandrel_model::error::PortError;
 use crate::limits::NO_CREDIT_RETRY_MS;
 use crate::server::error::ApiError;
 
-/// The error when no credit is left for a request that unpacks to more than expected.
-pub(super) fn no_credit() -> ApiError {
-    let message = "no memory is free for the request now";
-    PortError::unavailable("no_credit", message, NO_CREDIT_RETRY_MS).into()
-}
-
 /// The error for a request above the size limit.
 pub(super) fn too_large(bytes: u64, most_bytes: usize) -> ApiError {
     let message = format!(
@@ -28,23 +22,38 @@ pub(super) fn too_large(bytes: u64, most_bytes: usize) -> ApiError {
 pub(super) struct Budget {
     credit: Credit,
     used: u64,
+    /// The bytes that it would have used when it was last refused.
+    wanted: u64,
 }
 
 impl Budget {
     /// A request with `used` bytes in memory.
     pub(super) fn new(credit: Credit, used: u64) -> Self {
         debug_assert!(credit.bytes() >= used, "memory without credit");
-        Self { credit, used }
+        Self {
+            credit,
+            used,
+            wanted: 0,
+        }
     }
 
     /// Uses `more` bytes. If the credit does not cover them, more is taken without waiting.
     pub(super) fn take(&mut self, more: u64) -> Result<(), ApiError> {
         let missing = (self.used + more).saturating_sub(self.credit.bytes());
         if missing > 0 && !self.credit.try_expand(missing) {
-            return Err(no_credit());
+            self.wanted = self.used + more;
+            return Err(self.refusal());
         }
         self.used += more;
         Ok(())
+    }
+
+    /// The error of the last [`Self::take`] that failed.
+    pub(super) fn refusal(&self) -> ApiError {
+        let message = "no memory is free for the request now";
+        let never = self.credit.pool().never_fits(self.wanted);
+        let for_now = || PortError::unavailable("no_credit", message, NO_CREDIT_RETRY_MS);
+        never.unwrap_or_else(for_now).into()
     }
 
     /// Notes that no more than `used` bytes are left in memory. The credit stays, for what comes next.

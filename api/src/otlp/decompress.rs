@@ -1,4 +1,4 @@
-//! Decompression with limits on size, ratio and the decoder's own memory. All memory is taken on credit.
+//! Decompression with limits on the size of the output and on the decoder's own memory. All memory is taken on credit.
 
 use std::io::Read;
 
@@ -6,11 +6,13 @@ use bytes::Bytes;
 use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use zstd::bulk::Decompressor;
 use zstd::stream::read::Decoder;
+use zstd::zstd_safe::get_frame_content_size;
 
 use super::budget::{Budget, too_large};
 use crate::limits::{
-    EXPECTED_DEFLATE_RATIO, GROWTH_STEP_BYTES, MAX_COMPRESSION_RATIO, MAX_EXPECTED_DEFLATE_BYTES,
-    MAX_ZSTD_WINDOW_LOG, RATIO_CHECKED_FROM_BYTES,
+    EXPECTED_DEFLATE_RATIO, GROWTH_STEP_BYTES, MAX_DEFLATE_RATIO, MAX_EXPECTED_DEFLATE_BYTES,
+    MAX_ZSTD_WINDOW_LOG, OFFLOAD_COMPRESSED_BYTES, OFFLOAD_OUTPUT_BYTES, ONE_PASS_BYTES,
+    ONE_PASS_RATIO,
 };
 use crate::server::error::ApiError;
 
@@ -47,21 +49,38 @@ impl Encoding {
 /// Bytes that decompression will probably need, so that they can be had in advance. Other bodies than those of a single
 /// part may need more.
 pub(super) fn expected_bytes(encoding: Encoding, input: &[u8], most_bytes: usize) -> usize {
-    let allowed = OutputLimit::of(input, most_bytes).bytes;
     match encoding {
         Encoding::Identity => 0,
-        Encoding::Gzip => gzip_buffer_bytes(input, allowed),
-        Encoding::Deflate => deflate_buffer_bytes(input, allowed),
-        Encoding::Zstd => match Decompressor::upper_bound(input) {
-            Some(bytes) if bytes <= allowed => bytes,
-            _ => GROWTH_STEP_BYTES,
-        },
+        Encoding::Gzip => gzip_buffer_bytes(input, most_bytes),
+        Encoding::Deflate => deflate_buffer_bytes(input, most_bytes),
+        Encoding::Zstd => zstd_buffer_bytes(input, most_bytes).unwrap_or(GROWTH_STEP_BYTES),
     }
+}
+
+/// Whether a body is sure to be decompressed so soon that a network thread may do it.
+pub(super) fn is_quick(encoding: Encoding, input: &[u8]) -> bool {
+    let most_output = match encoding {
+        Encoding::Identity => Some(input.len()),
+        Encoding::Gzip | Encoding::Deflate => input.len().checked_mul(MAX_DEFLATE_RATIO),
+        Encoding::Zstd => Decompressor::upper_bound(input),
+    };
+    input.len() < OFFLOAD_COMPRESSED_BYTES
+        && most_output.is_some_and(|bytes| bytes <= OFFLOAD_OUTPUT_BYTES)
+}
+
+/// Size of a buffer that is sure to hold the output of a zstd body. `None` if the buffer must grow with the output: a body
+/// that states no size may have far less than its blocks could hold.
+fn zstd_buffer_bytes(input: &[u8], most_bytes: usize) -> Option<usize> {
+    let bound = Decompressor::upper_bound(input).filter(|bound| *bound <= most_bytes)?;
+    let is_stated = get_frame_content_size(input).is_ok_and(|size| size == Some(bound as u64));
+    let likely = input.len().saturating_mul(ONE_PASS_RATIO);
+    (is_stated || bound <= likely.max(ONE_PASS_BYTES)).then_some(bound)
 }
 
 /// Size of a buffer that holds the output of a gzip body, and a byte more to see its end. The body ends with the size of
 /// its last part (RFC 1952, 2.3.1).
-fn gzip_buffer_bytes(input: &[u8], allowed: usize) -> usize {
+fn gzip_buffer_bytes(input: &[u8], most_bytes: usize) -> usize {
+    let allowed = most_bytes.min(input.len().saturating_mul(MAX_DEFLATE_RATIO));
     let size = input
         .last_chunk()
         .map_or(0, |size| u32::from_le_bytes(*size));
@@ -69,9 +88,9 @@ fn gzip_buffer_bytes(input: &[u8], allowed: usize) -> usize {
 }
 
 /// Size of the first buffer for the output of a deflate body, which does not state its size.
-fn deflate_buffer_bytes(input: &[u8], allowed: usize) -> usize {
+fn deflate_buffer_bytes(input: &[u8], most_bytes: usize) -> usize {
     let guess = input.len().saturating_mul(EXPECTED_DEFLATE_RATIO);
-    guess.min(MAX_EXPECTED_DEFLATE_BYTES).min(allowed) + 1
+    guess.min(MAX_EXPECTED_DEFLATE_BYTES).min(most_bytes) + 1
 }
 
 /// Decompresses `input` to at most `most_bytes`. The input is in the budget before the call, the output afterwards.
@@ -81,20 +100,27 @@ pub(super) fn decompress(
     budget: &mut Budget,
     most_bytes: usize,
 ) -> Result<Bytes, ApiError> {
-    let allowed = OutputLimit::of(&input, most_bytes);
-    let output = match encoding {
+    let mut output = match encoding {
         Encoding::Identity => return Ok(input),
         Encoding::Gzip => {
-            let first = gzip_buffer_bytes(&input, allowed.bytes);
-            read_all(&mut MultiGzDecoder::new(&input[..]), first, allowed, budget)?
+            let first = gzip_buffer_bytes(&input, most_bytes);
+            read_all(
+                &mut MultiGzDecoder::new(&input[..]),
+                first,
+                most_bytes,
+                budget,
+            )?
         }
-        Encoding::Deflate => inflate(&input, allowed, budget)?,
-        Encoding::Zstd => match Decompressor::upper_bound(&input) {
-            Some(bytes) if bytes <= allowed.bytes => zstd_in_one_pass(&input, bytes, budget)?,
-            _ => zstd_streaming(&input, allowed, budget)?,
+        Encoding::Deflate => inflate(&input, most_bytes, budget)?,
+        Encoding::Zstd => match zstd_buffer_bytes(&input, most_bytes) {
+            Some(bytes) => zstd_in_one_pass(&input, bytes, budget)?,
+            None => zstd_streaming(&input, most_bytes, budget)?,
         },
     };
     drop(input);
+    if output.capacity() - output.len() > GROWTH_STEP_BYTES {
+        output.shrink_to_fit();
+    }
     budget.keep(output.capacity() as u64);
     Ok(output.into())
 }
@@ -103,48 +129,23 @@ fn unreadable(error: &std::io::Error) -> ApiError {
     ApiError::invalid("body", format!("the body cannot be decompressed: {error}"))
 }
 
-/// The limit on the decompressed size.
-#[derive(Clone, Copy)]
-struct OutputLimit {
-    bytes: usize,
-    /// The limit for any request, independent of the ratio.
-    most_bytes: usize,
-}
-
-impl OutputLimit {
-    fn of(input: &[u8], most_bytes: usize) -> Self {
-        let by_ratio = input.len().saturating_mul(MAX_COMPRESSION_RATIO);
-        Self {
-            bytes: by_ratio.max(RATIO_CHECKED_FROM_BYTES).min(most_bytes),
-            most_bytes,
-        }
-    }
-
-    fn exceeded(self) -> ApiError {
-        if self.bytes == self.most_bytes {
-            return too_large(self.bytes as u64 + 1, self.most_bytes);
-        }
-        let message =
-            format!("the request decompresses to more than {MAX_COMPRESSION_RATIO} times its size");
-        ApiError::too_large(message, self.bytes)
-    }
-}
-
 /// HTTP and gRPC mean the zlib format by `deflate`, and Python's exporters send that. Swift's sends the bare stream.
-fn inflate(input: &[u8], allowed: OutputLimit, budget: &mut Budget) -> Result<Vec<u8>, ApiError> {
-    let first = deflate_buffer_bytes(input, allowed.bytes);
+fn inflate(input: &[u8], most_bytes: usize, budget: &mut Budget) -> Result<Vec<u8>, ApiError> {
+    let first = deflate_buffer_bytes(input, most_bytes);
     let mut rest = input;
-    let mut output = if has_zlib_header(input) {
-        read_all(&mut ZlibDecoder::new(&mut rest), first, allowed, budget)?
+    let output = if has_zlib_header(input) {
+        read_all(&mut ZlibDecoder::new(&mut rest), first, most_bytes, budget)?
     } else {
-        read_all(&mut DeflateDecoder::new(&mut rest), first, allowed, budget)?
+        read_all(
+            &mut DeflateDecoder::new(&mut rest),
+            first,
+            most_bytes,
+            budget,
+        )?
     };
     if !rest.is_empty() {
         let error = std::io::Error::other("more bytes follow the end of the deflate stream");
         return Err(unreadable(&error));
-    }
-    if output.capacity() - output.len() > GROWTH_STEP_BYTES {
-        output.shrink_to_fit();
     }
     Ok(output)
 }
@@ -166,16 +167,12 @@ fn zstd_in_one_pass(input: &[u8], bytes: usize, budget: &mut Budget) -> Result<V
     let mut decompressor = Decompressor::new().map_err(broken)?;
     let decompressed = decompressor.decompress_to_buffer(input, &mut output);
     decompressed.map_err(broken)?;
-    // The upper bound is rounded up to blocks of 128 KiB.
-    if output.capacity() - output.len() > GROWTH_STEP_BYTES {
-        output.shrink_to_fit();
-    }
     Ok(output)
 }
 
 fn zstd_streaming(
     input: &[u8],
-    allowed: OutputLimit,
+    most_bytes: usize,
     budget: &mut Budget,
 ) -> Result<Vec<u8>, ApiError> {
     let window_log = zstd_window_log(input)?;
@@ -183,20 +180,20 @@ fn zstd_streaming(
     let broken = |error| unreadable(&error);
     let mut decoder = Decoder::with_buffer(input).map_err(broken)?;
     decoder.window_log_max(window_log).map_err(broken)?;
-    read_all(&mut decoder, GROWTH_STEP_BYTES, allowed, budget)
+    read_all(&mut decoder, GROWTH_STEP_BYTES, most_bytes, budget)
 }
 
 /// Reads everything into a buffer that has `first` bytes at first.
 fn read_all(
     reader: &mut dyn Read,
     first: usize,
-    allowed: OutputLimit,
+    most_bytes: usize,
     budget: &mut Budget,
 ) -> Result<Vec<u8>, ApiError> {
     let (mut output, mut filled) = (Vec::new(), 0);
     loop {
-        if filled > allowed.bytes {
-            return Err(allowed.exceeded());
+        if filled > most_bytes {
+            return Err(too_large(filled as u64, most_bytes));
         }
         // Grow only a full buffer: a body of many small parts yields one byte per read.
         if filled == output.len() {
@@ -204,6 +201,7 @@ fn read_all(
                 0 => first,
                 _ => GROWTH_STEP_BYTES.max(filled / 2),
             };
+            let step = step.min((most_bytes - filled).saturating_add(1));
             budget.take(step as u64)?;
             output.reserve_exact(step);
             output.resize(filled + step, 0);
@@ -273,28 +271,42 @@ mod tests {
         Budget::new(pool.try_take(used).unwrap(), used)
     }
 
-    #[test]
-    fn bombs_are_refused_and_their_credit_is_released() {
-        let pool = CreditPool::new(256 << 20);
-        let zeros = vec![0; 32 << 20];
-        let zstd = zstd::bulk::compress(&zeros, 3).unwrap().into();
-        let [zlib, bare] = deflate_bodies(&zeros[..16 << 20]);
-        for (encoding, bomb) in [
+    /// The bodies of so many zeros.
+    fn bodies_of_zeros(bytes: usize) -> [(Encoding, Bytes); 5] {
+        let zeros = vec![0; bytes];
+        let ([zlib, bare], [stream, segment]) = (deflate_bodies(&zeros), zstd_bodies(&zeros));
+        [
             (Encoding::Gzip, gzip(&zeros)),
             (Encoding::Deflate, zlib),
             (Encoding::Deflate, bare),
-            (Encoding::Zstd, zstd),
-        ] {
-            let mut budget = in_memory(&pool, &bomb);
-            let refused = decompress(encoding, bomb, &mut budget, MOST_BYTES).unwrap_err();
-            assert_eq!(
-                refused.status,
-                http::StatusCode::PAYLOAD_TOO_LARGE,
-                "{encoding:?}"
-            );
+            (Encoding::Zstd, stream),
+            (Encoding::Zstd, segment),
+        ]
+    }
+
+    /// Batches of agents, which repeat their prompts, were refused as bombs because they compress over 200 times.
+    #[test]
+    fn the_size_is_bounded_and_not_the_ratio() {
+        const BYTES: usize = 7 << 20;
+        for (encoding, body) in bodies_of_zeros(BYTES) {
+            assert!(!is_quick(encoding, &body), "{encoding:?}");
+            let unpack = |credit_bytes: usize, most_bytes| {
+                let pool = CreditPool::new(credit_bytes as u64);
+                let mut budget = in_memory(&pool, &body);
+                let output = decompress(encoding, body.clone(), &mut budget, most_bytes);
+                let output = output.map(|output| output.len());
+                drop(budget);
+                assert_eq!(pool.used(), 0);
+                // The output and a window.
+                assert!(pool.peak() <= (most_bytes + (9 << 20)) as u64);
+                output.map_err(|error| (error.status, error.detail.retry_after_ms))
+            };
+            let for_good = Err((http::StatusCode::PAYLOAD_TOO_LARGE, None));
+            assert_eq!(unpack(256 << 20, BYTES), Ok(BYTES), "{encoding:?}");
+            assert_eq!(unpack(256 << 20, BYTES - 1), for_good, "{encoding:?}");
+            assert_eq!(unpack(256 << 20, 1 << 20), for_good, "{encoding:?}");
+            assert_eq!(unpack(BYTES, MOST_BYTES), for_good, "{encoding:?}");
         }
-        assert_eq!(pool.used(), 0);
-        assert!(pool.peak() < 16 << 20, "a bomb cost {} bytes", pool.peak());
     }
 
     /// The bare stream has no checksum, so only its end shows that no spans are missing.
@@ -367,7 +379,8 @@ mod tests {
 
     #[test]
     fn without_credit_a_request_is_refused_with_a_retry_hint() {
-        let pool = CreditPool::new(1_000);
+        let pool = CreditPool::new(1_000_000);
+        let _of_others = pool.try_take(900_000).unwrap();
         let input = gzip(&[1; 100_000]);
         let mut budget = in_memory(&pool, &input);
         let refused = decompress(Encoding::Gzip, input, &mut budget, MOST_BYTES).unwrap_err();
@@ -409,7 +422,7 @@ mod tests {
 
         #[test]
         fn compressed_bytes_round_trip(seed in prop::collection::vec(any::<u8>(), 0..100), times in 0..2_000_usize) {
-            let bytes = seed.repeat(times.min(RATIO_CHECKED_FROM_BYTES / 101));
+            let bytes = seed.repeat(times);
             check_round_trip(&bytes);
         }
 

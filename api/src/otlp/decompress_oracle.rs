@@ -12,16 +12,15 @@ use spandrel_model::credit::CreditPool;
 
 use super::budget::Budget;
 use super::decompress::{Encoding, decompress};
-use crate::limits::{
-    DEFAULT_MAX_REQUEST_BYTES, GROWTH_STEP_BYTES, MAX_COMPRESSION_RATIO, MAX_ZSTD_WINDOW_LOG,
-    RATIO_CHECKED_FROM_BYTES,
-};
+use crate::limits::{DEFAULT_MAX_REQUEST_BYTES, GROWTH_STEP_BYTES, MAX_ZSTD_WINDOW_LOG};
 
 /// More than twice the largest output.
 const CREDIT_BYTES: u64 = 256 << 20;
 /// A first byte below this selects the body test. From here on it gives the number of repetitions of the other bytes,
 /// which are then compressed.
 const ROUND_TRIP: u8 = 224;
+/// Most bytes of such a content, which keeps the fuzzer quick.
+const ROUND_TRIP_BYTES: usize = 1 << 20;
 
 /// Checks any bytes as a body or as the content of one, as their first byte says.
 pub fn check_decompression(input: &[u8]) {
@@ -32,7 +31,7 @@ pub fn check_decompression(input: &[u8]) {
         None => check_bodies(&Bytes::copy_from_slice(bytes)),
         Some(times) => {
             let mut whole = bytes.repeat(times.into());
-            whole.truncate(RATIO_CHECKED_FROM_BYTES);
+            whole.truncate(ROUND_TRIP_BYTES);
             check_round_trip(&whole);
         }
     }
@@ -66,7 +65,6 @@ pub(super) fn zstd_bodies(bytes: &[u8]) -> [Bytes; 2] {
 
 /// Compressing and decompressing must return the same bytes.
 pub(super) fn check_round_trip(bytes: &[u8]) {
-    assert!(bytes.len() <= RATIO_CHECKED_FROM_BYTES);
     let [stream, segment] = zstd_bodies(bytes);
     let [zlib, bare] = deflate_bodies(bytes);
     let compressed = [
@@ -94,7 +92,6 @@ pub(super) fn check_bodies(input: &Bytes) {
 /// and release the credit.
 pub(super) fn check_body(encoding: Encoding, input: Bytes) -> Option<Bytes> {
     let most_bytes = DEFAULT_MAX_REQUEST_BYTES;
-    let allowed = (input.len() * MAX_COMPRESSION_RATIO).clamp(RATIO_CHECKED_FROM_BYTES, most_bytes);
     let pool = CreditPool::new(CREDIT_BYTES);
     let beside = input.len() + (1 << MAX_ZSTD_WINDOW_LOG);
     let used = input.len() as u64;
@@ -102,7 +99,7 @@ pub(super) fn check_body(encoding: Encoding, input: Bytes) -> Option<Bytes> {
     let result = decompress(encoding, input, &mut budget, most_bytes);
     let credit = budget.into_credit();
     if let Ok(output) = &result {
-        assert!(output.len() <= allowed, "{} bytes", output.len());
+        assert!(output.len() <= most_bytes, "{} bytes", output.len());
         assert!(credit.bytes() >= output.len() as u64);
         let most = beside + output.len() / 2 * 3 + 2 * GROWTH_STEP_BYTES;
         assert!(pool.peak() <= most as u64, "{} of {most}", pool.peak());

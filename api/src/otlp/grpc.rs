@@ -19,10 +19,9 @@ use spandrel_model::tenancy::Right;
 use super::admission::Admission;
 use super::body::Buffer;
 use super::budget::{Budget, too_large};
-use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes};
+use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes, is_quick};
 use super::grpc_head::{GrpcHead, deadline};
 use super::{Exports, chunk_bytes, offloaded, response_of, within_deadline};
-use crate::limits::OFFLOAD_COMPRESSED_BYTES;
 use crate::server::access::{Guard, Routes};
 use crate::server::error::ApiError;
 use crate::server::telemetry::{Observed, received, refused};
@@ -96,13 +95,13 @@ async fn read(
             let used = credit.bytes();
             let expected = expected_bytes(encoding, &message, most_bytes);
             admission.expand(&mut credit, expected).await?;
-            let is_small = message.len() < OFFLOAD_COMPRESSED_BYTES;
+            let is_quick = is_quick(encoding, &message);
             let work = move || {
                 let mut budget = Budget::new(credit, used);
                 let request = decompress(encoding, message, &mut budget, most_bytes)?;
                 Ok((request, budget.into_credit()))
             };
-            if is_small {
+            if is_quick {
                 work()
             } else {
                 offloaded(work).await

@@ -23,14 +23,13 @@ use tonic_types::RetryInfo;
 
 use super::admission::Admission;
 use super::body::read_whole;
-use super::budget::{Budget, no_credit};
-use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes};
+use super::budget::Budget;
+use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes, is_quick};
 use super::{
     CorsOrigin, Exports, chunk_bytes, no_route, offloaded, origins, response_of, within_deadline,
 };
 use crate::limits::{
     DEFAULT_EXPORT_DEADLINE_MS, GROWTH_STEP_BYTES, NAME_PARTS_TIMEOUT_MS, OFFLOAD_BYTES,
-    OFFLOAD_COMPRESSED_BYTES,
 };
 use crate::server::access::{Guard, Routes};
 use crate::server::error::ApiError;
@@ -217,6 +216,10 @@ async fn read(
     if expected > 0 {
         admission.expand(&mut credit, expected).await?;
     }
+    let is_quick = match encoding {
+        Encoding::Identity => format == Format::Protobuf || wire.len() < OFFLOAD_BYTES,
+        Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => is_quick(encoding, &wire),
+    };
     let budget = Budget::new(credit, used);
     let work = move || {
         let mut budget = budget;
@@ -227,13 +230,7 @@ async fn read(
             Format::Protobuf => Ok((body, budget.into_credit(), String::new())),
         }
     };
-    let cheap = format == Format::Protobuf && encoding == Encoding::Identity;
-    let most = match encoding {
-        Encoding::Identity => OFFLOAD_BYTES,
-        Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => OFFLOAD_COMPRESSED_BYTES,
-    };
-    let small = announced.is_some_and(|bytes| bytes < most as u64);
-    if cheap || small {
+    if is_quick {
         work()
     } else {
         offloaded(work).await
@@ -267,21 +264,23 @@ fn from_json(
     mut budget: Budget,
     transcode: Transcode,
 ) -> Result<(Bytes, Credit, String), ApiError> {
-    let body = to_utf8(body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
+    let body = to_utf8(body, &mut |more| budget.take(more).is_ok());
+    let body = body.map_err(|error| refusal(&error, &budget))?;
     let before = budget.used();
-    let read = transcode(&body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
+    let read = transcode(&body, &mut |more| budget.take(more).is_ok());
+    let read = read.map_err(|error| refusal(&error, &budget))?;
     drop(body);
     // Keep only the credit for the protobuf form: the JSON is freed.
     budget.keep((budget.used() - before).max(read.request.len() as u64));
     Ok((read.request, budget.into_credit(), read.left_out.message()))
 }
 
-fn refusal(error: TranscodeError) -> ApiError {
+fn refusal(error: &TranscodeError, budget: &Budget) -> ApiError {
     match error {
         TranscodeError::Invalid(_) | TranscodeError::Foreign(_) | TranscodeError::NoZipkin(_) => {
             ApiError::invalid("body", error.to_string())
         }
-        TranscodeError::NoCredit => no_credit(),
+        TranscodeError::NoCredit => budget.refusal(),
     }
 }
 

@@ -109,10 +109,10 @@ async fn a_large_request_arrives_whole() {
     let mut client = client(&node).await;
     client.export(large.clone()).await.unwrap();
     let mut compressed = client.send_compressed(CompressionEncoding::Zstd);
-    // 5 MB of one span compress by more than 200 times. That looks like a bomb and is refused as one.
-    let refused = compressed.export(large.clone()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted);
-    assert_eq!(node.exported()[0].1, Bytes::from(large.encode_to_vec()));
+    // 5 MB of one span compress by more than 200 times. That was once refused as a bomb.
+    compressed.export(large.clone()).await.unwrap();
+    let exported = node.exported().into_iter().map(|(_, bytes)| bytes);
+    assert!(exported.eq([large.encode_to_vec(), large.encode_to_vec()]));
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ pub enum ErrorClass {
     Forbidden,
     /// The requested object does not exist: 404, `NOT_FOUND`.
     NotFound,
-    /// The request is larger than a limit: 413, `INVALID_ARGUMENT`.
+    /// The request is larger than a limit: 413, `RESOURCE_EXHAUSTED`; never with a retry hint.
     TooLarge,
     /// A quota of the tenant is used up: 429, `RESOURCE_EXHAUSTED`; always with a retry hint.
     OverLimit,

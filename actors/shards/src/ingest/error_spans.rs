@@ -36,7 +36,8 @@ pub(super) struct Refused {
 impl Refused {
     /// `None` if the cause of the refusal is not overload, or the tenant has no reserve.
     pub(super) fn new(port: &IngestPort, tenant: &TenantId, refusal: &PortError) -> Option<Self> {
-        let is_node_full = FULL_NODE.contains(&refusal.code);
+        let is_node_full =
+            FULL_NODE.contains(&refusal.code) || refusal.class == ErrorClass::TooLarge;
         if !is_node_full && refusal.class != ErrorClass::OverLimit {
             return None;
         }

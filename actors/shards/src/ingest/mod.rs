@@ -77,7 +77,7 @@ impl Ingest for IngestPort {
             .inspect_err(|refusal| meters::refused(refusal.code, bytes))?;
         let begun = Instant::now();
         if !self.shared.wait_unread(tenant, patience).await {
-            return Err(self.refused_for_memory(tenant, bytes));
+            return Err(self.refused_for_credit(tenant, bytes));
         }
         let patience = patience.saturating_sub(begun.elapsed());
         let need = Need {
@@ -87,7 +87,7 @@ impl Ingest for IngestPort {
             held: 0,
         };
         let credit = credit_for(&self.shared.pool, need, patience).await;
-        credit.ok_or_else(|| self.refused_for_memory(tenant, bytes))
+        credit.ok_or_else(|| self.refused_for_credit(tenant, bytes))
     }
 
     async fn expand(
@@ -105,7 +105,7 @@ impl Ingest for IngestPort {
         };
         match credit_for(&self.shared.pool, need, patience).await {
             Some(more) => credit.join(more),
-            None => return Err(self.refused_for_memory(tenant, credit.bytes() + more)),
+            None => return Err(self.refused_for_credit(tenant, credit.bytes() + more)),
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl IngestPort {
             });
         };
         let settings = self.shared.settings.load();
-        let no_credit = |bytes| self.refused_for_memory(tenant, bytes);
+        let no_credit = |bytes| self.refused_for_credit(tenant, bytes);
         let mut scanned = self.scan(tenant, request, &mut credit, &settings, no_credit)?;
         let now = scanned.batch.received_at;
         let sender = if scanned.rejected.is_empty() {
@@ -298,6 +298,18 @@ impl IngestPort {
             return Err(no_credit(bytes));
         }
         Ok((Bytes::from(edited.request), edited.changed))
+    }
+
+    /// The refusal of a request that has found no credit for so many bytes: for now, or for good.
+    fn refused_for_credit(&self, tenant: &TenantId, bytes: u64) -> PortError {
+        let Some(refusal) = self.shared.pool.never_fits(bytes) else {
+            return self.refused_for_memory(tenant, bytes);
+        };
+        let reason = LossReason::Failed(refusal.code.to_owned());
+        let now = self.shared.env.now();
+        self.shared.quotas.lost_unread(tenant, &reason, now);
+        meters::refused(refusal.code, bytes);
+        refusal.with_tenant(tenant)
     }
 
     /// The limits of a tenant, and the number of nodes that share them.

@@ -22,6 +22,7 @@ use spandrel_runtime::{RecordSpans, Shared, Site, credit_for};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use crate::ingest::MEMORY;
 use crate::limits::{
     ENTRY_BYTES_PER_SPAN, ENTRY_BYTES_PER_TRACE, EXPORT_DEADLINE_MS, MAX_RECORD_BYTES,
     ROUTE_RETRY_MS, ROW_BYTES, STORE_CREDIT_WAIT_MS,
@@ -68,12 +69,39 @@ impl Dispatcher {
     ///
     /// # Errors
     /// `Unavailable` when some spans are not committed within [`EXPORT_DEADLINE_MS`], or there is no memory for them.
-    /// Others may be committed then.
+    /// `TooLarge` if there never will be. Others may be committed then.
     pub(crate) async fn take(
         &self,
         request: &Routed,
-        mut shards: Vec<ShardRows>,
+        shards: Vec<ShardRows>,
     ) -> Result<(), PortError> {
+        let (pool, needed) = (&self.shared.pool, self.needed_bytes(request, &shards));
+        let taken = if needed > pool.capacity() {
+            // Trying would only fill the nodes, and have the traces of others decided early.
+            Err(no_memory())
+        } else {
+            self.offer(request, shards).await
+        };
+        taken.map_err(|error| match error.code {
+            MEMORY => pool.never_fits(needed).unwrap_or(error),
+            _ => error,
+        })
+    }
+
+    /// The most credit that a request needs on any one node: its own bytes here, and entries on each replica.
+    fn needed_bytes(&self, request: &Routed, shards: &[ShardRows]) -> u64 {
+        let (cluster, here) = (self.cluster.borrow(), self.shared.node);
+        let mut nodes = BTreeMap::from([(here, request.request.bytes())]);
+        for part in shards {
+            let replicas = cluster.shard(part.shard).into_iter();
+            for node in replicas.flat_map(|record| record.isr.iter().chain(&record.joining)) {
+                *nodes.entry(*node).or_default() += part.growth;
+            }
+        }
+        nodes.into_values().max().unwrap_or_default()
+    }
+
+    async fn offer(&self, request: &Routed, mut shards: Vec<ShardRows>) -> Result<(), PortError> {
         let deadline = Instant::now() + Duration::from_millis(EXPORT_DEADLINE_MS);
         let twice = self.shared.env.buggify.triggers(Site::SpansSentTwice);
         let mut repetition = twice.then(|| shards.clone());
@@ -194,11 +222,7 @@ fn deadline_passed() -> PortError {
 }
 
 fn no_memory() -> PortError {
-    PortError::unavailable(
-        "memory",
-        "no memory credit left for spans",
-        PRESSURE_RETRY_MS,
-    )
+    PortError::unavailable(MEMORY, "no memory credit left for spans", PRESSURE_RETRY_MS)
 }
 
 /// Sorts the rows of a batch by shard and trace, and returns each shard's part of them. A large part is split, so that

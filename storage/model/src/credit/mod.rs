@@ -24,9 +24,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::error::{ErrorClass, PortError};
 use crate::ids::TenantId;
 use crate::limits::{MAX_EXPANDING_SHARE, MAX_QUEUED_SHARE, RESERVED_CREDIT_SHARE};
 use queue::Queue;
+
+const LARGEST_REQUEST_PERCENT: u64 = 85;
 
 /// The purpose of credit, the most urgent first: a request that is nearly done soon returns all its credit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,6 +144,20 @@ impl CreditPool {
             tenant,
             purpose,
             number,
+        })
+    }
+
+    /// The final refusal of a request that needs `bytes` in all and has not got them. `None` if a retry may succeed.
+    #[must_use]
+    pub fn never_fits(&self, bytes: u64) -> Option<PortError> {
+        let most = self.capacity / 100 * LARGEST_REQUEST_PERCENT;
+        (bytes > most).then(|| {
+            let message = format!(
+                "the request needs {bytes} bytes of memory and a node has {most} for it: send smaller batches, or start \
+                 the nodes with a larger --memory"
+            );
+            PortError::new(ErrorClass::TooLarge, "too_large", message)
+                .with_limit(format!("{most} bytes of credit"))
         })
     }
 
@@ -306,6 +323,12 @@ impl Credit {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The pool that the bytes are from.
+    #[must_use]
+    pub fn pool(&self) -> &CreditPool {
+        &self.pool
     }
 
     /// Takes `more` bytes, or changes nothing and returns false when the pool has too few.
