@@ -285,7 +285,17 @@ fn a_shard_is_read_where_no_other_archive_contains_it() {
 /// Every later version must read these objects.
 #[test]
 fn the_first_format_is_read() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/archive-1");
+    let head = read_golden(1);
+    assert!(head.needs_check && head.vocabulary_request().is_none());
+}
+
+#[test]
+fn the_second_format_is_read() {
+    assert!(!read_golden(2).needs_check);
+}
+
+fn read_golden(format: u32) -> Head {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/archive-{format}"));
     #[allow(clippy::disallowed_methods)] // asks for golden files that do not exist yet
     if std::env::var_os("UPDATE_GOLDEN").is_some() && std::fs::create_dir(&dir).is_ok() {
         let (hot, mut objects, mut manifest) = (
@@ -313,7 +323,7 @@ fn the_first_format_is_read() {
     let mut objects: Objects = objects.collect();
     assert_eq!(traces(&head, &objects), sent(0..30));
     assert!(parts_with(&head, &objects, 25).contains(&2));
-    assert_eq!(head.vocabulary_request(), None);
+    assert_eq!(head.traces_of_parts(), 30);
 
     objects.insert(names::head(&entry.id), file(&names::head(&entry.id)));
     let catalogue = super::catalogue_test::catalogue(&SimulatedDisk::new(1));
@@ -322,6 +332,7 @@ fn the_first_format_is_read() {
         super::catalogue_test::locate(&catalogue, "a", 25),
         [(499_000, vec![2])]
     );
+    head
 }
 
 #[test]

@@ -20,8 +20,13 @@ use crate::wire::Wire;
 
 const FORMAT: Format = Format {
     magic: *b"SPDRLARC",
-    version: 1,
+    version: 2,
     what: "head of an archive",
+};
+/// The same fields, of an archive that may have misfiled fragments.
+const FIRST_FORMAT: Format = Format {
+    version: 1,
+    ..FORMAT
 };
 
 /// A piece of the body. Offsets count through all its objects.
@@ -103,6 +108,8 @@ pub struct Head {
     pub entry: ArchiveEntry,
     /// Its parts.
     pub parts: Vec<Part>,
+    /// It may have fragments without a summary, which can be another tenant's. Nobody reads it before a check.
+    pub needs_check: bool,
     /// The hash of each object of the body, and the offset of its end.
     objects: Vec<(u128, u64)>,
     values: Option<PlacedRun>,
@@ -265,6 +272,7 @@ impl HeadFields {
         ascend.then_some(Head {
             entry,
             parts: self.parts,
+            needs_check: Head::is_of_first_format(bytes),
             objects,
             values: self.values,
             ids: self.ids,
@@ -282,7 +290,22 @@ impl Head {
     /// # Errors
     /// When the bytes are damaged or of a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, ArchiveError> {
-        FORMAT.decode(bytes, |wire| HeadFields::decode(wire)?.into_head(bytes))
+        let format = if Self::is_of_first_format(bytes) {
+            FIRST_FORMAT
+        } else {
+            FORMAT
+        };
+        format.decode(bytes, |wire| HeadFields::decode(wire)?.into_head(bytes))
+    }
+
+    pub(super) fn is_of_first_format(bytes: &[u8]) -> bool {
+        bytes.get(FORMAT.magic.len()) == Some(&FIRST_FORMAT.version)
+    }
+
+    /// The number of the traces in each part, added up.
+    #[must_use]
+    pub fn traces_of_parts(&self) -> u64 {
+        self.ids.run.entries()
     }
 
     /// The objects of the body.

@@ -3,7 +3,7 @@
 /// Size in bytes at which the next object of a body begins. An object is in memory while it is written and checked, and
 /// at this size the price of a request is negligible.
 pub const OBJECT_BYTES: usize = 4 << 20;
-/// Most bytes of an object: [`OBJECT_BYTES`], and a page with the largest trace.
+/// Most bytes of an object: [`OBJECT_BYTES`], and the largest page.
 pub const MAX_OBJECT_BYTES: u64 = 512 << 20;
 /// Most bytes of a head or a manifest. A head takes about 60 for each page, and a manifest 12 for each shard of each
 /// tenant.

@@ -33,7 +33,7 @@ mod archive_test;
 #[cfg(test)]
 mod catalogue_test;
 
-pub use catalogue::{Catalogue, CatalogueHour};
+pub use catalogue::{Catalogue, CatalogueHour, Filing};
 pub use columns::PartColumns;
 pub use continued::decode_continued;
 pub use error::ArchiveError;

@@ -49,8 +49,7 @@ impl Head {
         decode_page(piece).ok_or(ArchiveError::Damaged("page of an archive"))
     }
 
-    /// Decodes a piece of [`Self::summaries_request`]: the summaries of the fragments of one part. A fragment may have
-    /// none.
+    /// Decodes a piece of [`Self::summaries_request`]: the summaries of the fragments of one part.
     ///
     /// # Errors
     /// When these are no summaries of the archive's tenant and hour.

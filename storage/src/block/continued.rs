@@ -168,7 +168,7 @@ impl BlockStore {
         self.change(bucket, note_listed)
     }
 
-    fn change(
+    pub(super) fn change(
         &self,
         bucket: Bucket,
         work: impl FnOnce(&WriteTransaction) -> Result<(), BlockError>,

@@ -72,3 +72,7 @@ pub const REWRITE_STEP_SUMMARIES: usize = 2_000;
 /// Lookups in a row that find no further shard of a block, before the rest of its tenants is left out. One of 64 shards is
 /// then overlooked in one block of 3,000.
 pub(crate) const FRUITLESS_SHARD_LOOKUPS: usize = 512;
+/// Fragments of a trace that are compared with new spans without a look at the times of their pages.
+pub(crate) const FEW_FRAGMENTS: usize = 4;
+/// Hashes of spans that a count holds at once: 8 MB. Traces with more are counted in several passes.
+pub(crate) const MAX_COUNTED_HASHES: u64 = 1 << 20;

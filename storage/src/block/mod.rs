@@ -51,6 +51,7 @@ pub use read::fragments::VisitSpan;
 pub use read::scan::{FoundFragment, find_fragments};
 pub use read::snapshot::{BlockSnapshot, ListedPage};
 pub use store::{BlockInfo, BlockOptions, BlockStore};
+pub use write::builder::{BlockWriteBuilder, PageMemory, SpanAmount};
 pub use write::commit::BlockWrite;
 pub use write::rewrite::BlockRewrite;
 

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::page::ContextHash;
 use crate::wire::Wire;
 
-/// [`Meta`], and a row that says whether the list of continued traces is whole.
+/// [`Meta`], and rows that say that the list of continued traces is whole, and that no fragment is misfiled.
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Name of a tenant to its number in this block.
 pub(crate) const TENANTS: TableDefinition<'_, &str, u16> = TableDefinition::new("tenants");

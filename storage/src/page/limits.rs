@@ -1,6 +1,6 @@
 //! The limits of a page, each with its unit and reason.
 
-/// Most spans in a page: enough for a trace of the largest size (100,000 spans) and others.
+/// Most spans in a page. The pager stays far below, but stored pages may have so many.
 pub const MAX_PAGE_SPANS: u32 = 200_000;
 /// Most bytes of span messages in a page: offsets have 32 bits, and the whole page is in memory while it is encoded.
 pub const MAX_PAGE_SPAN_BYTES: usize = 256 << 20;

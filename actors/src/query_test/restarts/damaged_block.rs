@@ -20,7 +20,10 @@ fn readable(blocks: &BlockStore, shard: ShardId) -> Option<(usize, usize)> {
     let fragments = blocks.fragments(&TenantId::default(), shard, trace_id(1));
     let (fragments, mut spans) = (fragments.ok()?, 0);
     blocks.newest_summary(&fragments).ok()??;
-    let ids = blocks.span_ids(&fragments).ok()?.concat();
+    let mut ids = Vec::new();
+    blocks
+        .visit_span_ids(&fragments, &mut |_, read| ids = read)
+        .ok()?;
     let visited = blocks.visit_all(&fragments, &mut |_, _, _, _| spans += 1);
     visited.ok().map(|()| (ids.len(), spans))
 }

@@ -3,6 +3,7 @@
 //!
 //! Everything in it is derived. A damaged catalogue is deleted, knows no hour then, and is downloaded again.
 
+mod checks;
 mod continued;
 mod directory;
 mod id_files;
@@ -28,6 +29,7 @@ use crate::block::{BlockError, durable};
 use crate::byte_cache::ByteCache;
 use crate::disk::Disk;
 use crate::reopened::{Reopened, open_database};
+pub use checks::Filing;
 use directory::DirectoryWork;
 use id_files::IdFiles;
 use merge::Merge;

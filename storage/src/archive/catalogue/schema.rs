@@ -29,6 +29,9 @@ pub(super) const VOCABULARIES: TableDefinition<'_, (u32, u128), &[u8]> =
 pub(super) const CONTINUED: TableDefinition<'_, (&str, u32, u128), ContinuedRow> =
     TableDefinition::new("continued");
 type ContinuedRow = (u64, bool, &'static [u8]);
+/// By bucket and hash: whether the check of an archive with a head of the first format has found misfiled fragments.
+pub(super) const MISFILED: TableDefinition<'_, (u32, u128), bool> =
+    TableDefinition::new("misfiled");
 /// By bucket, hash and number: a group of an archive's run of ids, until a file has them.
 pub(super) const IDS: TableDefinition<'_, (u32, u128, u64), &[u8]> = TableDefinition::new("ids");
 /// By tenant, bucket and hash: the archives that a manifest lists and whose heads are missing.
@@ -49,6 +52,7 @@ pub(super) fn create_tables(transaction: &WriteTransaction) -> Result<(), BlockE
     transaction.open_table(HEADS)?;
     transaction.open_table(VOCABULARIES)?;
     transaction.open_table(CONTINUED)?;
+    transaction.open_table(MISFILED)?;
     transaction.open_table(IDS)?;
     transaction.open_table(LACKING)?;
     transaction.open_table(PLACES)?;

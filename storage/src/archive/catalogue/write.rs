@@ -10,8 +10,8 @@ use spandrel_model::ids::Bucket;
 
 use super::read::manifest_in;
 use super::schema::{
-    ARCHIVES, CONTINUED, COUNTS, FREED, HEADS, HOURS, IDS, LACKING, PLACES, PlacedArchive,
-    VOCABULARIES, WEEKS, Week, encode_archives, encode_census, encode_hour, week,
+    ARCHIVES, CONTINUED, COUNTS, FREED, HEADS, HOURS, IDS, LACKING, MISFILED, PLACES,
+    PlacedArchive, VOCABULARIES, WEEKS, Week, encode_archives, encode_census, encode_hour, week,
 };
 use super::{Catalogue, CatalogueHour};
 use crate::archive::Vocabulary;
@@ -225,7 +225,7 @@ fn add_hour(
     Ok(())
 }
 
-/// Removes heads, vocabularies, places, lists and ids. Files keep the ids until they are merged again.
+/// Removes heads, vocabularies, places, lists, results of checks and ids. Files keep the ids until they are merged again.
 pub(super) fn remove_unlisted(
     transaction: &WriteTransaction,
     Bucket(bucket): Bucket,
@@ -254,6 +254,10 @@ pub(super) fn remove_unlisted(
     transaction
         .open_table(CONTINUED)?
         .retain(|(_, of, hash), _| of != bucket || listed.contains(&hash))?;
+    let hashes = (bucket, 0)..=(bucket, u128::MAX);
+    transaction
+        .open_table(MISFILED)?
+        .retain_in(hashes, |(_, hash), _| listed.contains(&hash))?;
     let mut ids = transaction.open_table(IDS)?;
     let groups = (bucket, 0, 0)..=(bucket, u128::MAX, u64::MAX);
     Ok(ids.retain_in(groups, |(_, hash, _), _| listed.contains(&hash))?)

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
 use spandrel_model::ids::{Lsn, NodeId, ShardId, TraceId};
 use spandrel_model::summary::TraceSummary;
 use xxhash_rust::xxh3::xxh3_64;
@@ -63,13 +65,11 @@ impl BlockStore {
                 ids.compared.entry((shard, trace)).or_default();
             }
         }
-        let stored = stored.concat();
-        // The spans of a damaged fragment stay unknown, so they are stored again.
-        for (key, spans) in stored.iter().map(key_of).zip(self.span_hashes(&stored)?) {
-            let of_trace = ids.compared.entry(trace_of(key)).or_default();
-            of_trace.extend(&spans);
-            ids.taken.insert(key, Spans::from_iter(spans));
+        for key in stored.iter().flatten().map(key_of) {
+            ids.compared.entry(trace_of(key)).or_default();
+            ids.taken.entry(key).or_default();
         }
+        self.note_stored_spans(write, stored, &mut ids)?;
         for page in std::mem::take(&mut write.pages) {
             write.pages.extend(ids.resolve(page)?);
         }
@@ -80,6 +80,55 @@ impl BlockStore {
             id.map(|id| summary.fragment = id).is_some()
         });
         Ok(())
+    }
+
+    /// Tells `ids` which spans of a write the stored fragments have. It holds no other spans, however large a stored trace is.
+    /// The spans of a damaged fragment stay unknown, so they are stored again.
+    fn note_stored_spans(
+        &self,
+        write: &BlockWrite,
+        mut stored: Vec<Vec<FragmentLocation>>,
+        ids: &mut Ids,
+    ) -> Result<(), BlockError> {
+        let first = write
+            .pages
+            .iter()
+            .map(|page| page.min_start)
+            .min()
+            .unwrap_or_default();
+        let last = write
+            .pages
+            .iter()
+            .map(|page| page.max_start)
+            .max()
+            .unwrap_or_default();
+        for of_trace in &mut stored {
+            self.retain_with_starts(of_trace, &(first..=last));
+        }
+        let stored = stored.concat();
+        let traces = BTreeSet::from_iter(stored.iter().map(key_of).map(trace_of));
+        let mut written = HashSet::<u64, FixedState>::default();
+        for page in &write.pages {
+            let is_stored =
+                |fragment: &&PlacedFragment| traces.contains(&trace_of(fragment.head.key()));
+            let fragments = Vec::from_iter(page.fragments.iter().filter(is_stored));
+            if !fragments.is_empty() {
+                let visited = page.visit(&fragments, None, &mut |_, _, span| {
+                    written.extend([xxh3_64(span)])
+                });
+                visited.map_err(invalid)?;
+            }
+        }
+        self.visit_span_hashes(&stored, &mut |at, mut spans| {
+            spans.retain(|hash| written.contains(hash));
+            if let Some(key) = stored.get(at).map(key_of) {
+                ids.compared
+                    .entry(trace_of(key))
+                    .or_default()
+                    .extend(&spans);
+                ids.taken.entry(key).or_default().extend(spans);
+            }
+        })
     }
 
     /// The fragments that the block of a write has of each of these traces. Like a commit, it takes those for missing that
@@ -137,7 +186,7 @@ fn adds_to(copied: &TraceSummary, stored: &TraceSummary) -> bool {
 struct Ids {
     /// The node of the block.
     me: NodeId,
-    /// The traces that the block has, or of whose fragments the write has several copies, with their spans in the block.
+    /// The traces that the block has, or of whose fragments the write has several copies, with the write's spans that the block has.
     compared: BTreeMap<Trace, Spans>,
     /// Their fragments in the block, and in the pages so far.
     taken: BTreeMap<Key, Spans>,

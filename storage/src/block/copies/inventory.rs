@@ -18,7 +18,7 @@ use super::damaged::fragments_on;
 use super::export::{BlockExport, ExportBuilder, PagePlace, tenant_name};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
-use crate::block::limits::{EXPORT_PAGES, INVENTORY_SLICES};
+use crate::block::limits::{EXPORT_PAGES, INVENTORY_SLICES, MAX_COUNTED_HASHES};
 use crate::block::locators;
 use crate::block::read::stored_page;
 use crate::block::read::stored_page::{page_error, read_resource};
@@ -368,7 +368,7 @@ fn count_traces_of_damaged_pages(
 }
 
 /// The spans of each trace in all readable fragments, except those on the page `except`. Each page is decompressed
-/// once.
+/// once for each [`MAX_COUNTED_HASHES`] spans.
 pub(super) fn count_traces(
     view: &View,
     bucket: Bucket,
@@ -376,26 +376,43 @@ pub(super) fn count_traces(
     traces: &[(ShardId, TraceId)],
     except: Option<u64>,
 ) -> Result<Vec<Tally>, BlockError> {
-    let mut pages: BTreeMap<u64, BTreeMap<FragmentKey, usize>> = BTreeMap::new();
+    let (mut pages, mut spans) = (WantedPages::new(), 0);
     for (at, &(shard, trace)) in traces.iter().enumerate() {
         for (number, located) in view.locators()?.of_trace((tenant, shard, trace))? {
             if Some(located.page) != except {
                 let on_page = pages.entry(located.page).or_default();
                 on_page.insert((shard, trace, number), at);
+                spans += u64::from(located.rows);
             }
         }
     }
-    let mut hashes = vec![Vec::new(); traces.len()];
-    let mut left: Vec<(u64, BTreeMap<FragmentKey, usize>)> = pages.into_iter().collect();
+    let passes = spans.div_ceil(MAX_COUNTED_HASHES);
+    let mut tallies = vec![Tally::default(); traces.len()];
+    for pass in 0..passes {
+        let mut hashes = vec![Vec::new(); traces.len()];
+        visit_hashes(view, (bucket, tenant), pages.clone(), &mut |at, read| {
+            if let Some(hashes) = hashes.get_mut(at) {
+                hashes.extend(read.into_iter().filter(|hash| hash % passes == pass));
+            }
+        })?;
+        for ((tally, (_, trace)), hashes) in tallies.iter_mut().zip(traces).zip(hashes) {
+            *tally = tally.plus(tally_of(*trace, hashes));
+        }
+    }
+    Ok(tallies)
+}
+
+/// Calls `visit` with the number that `pages` has for each readable fragment, and with the hashes of its spans.
+fn visit_hashes(
+    view: &View,
+    (bucket, tenant): (Bucket, u16),
+    pages: WantedPages,
+    visit: &mut dyn FnMut(usize, Vec<u64>),
+) -> Result<(), BlockError> {
+    let mut left = Vec::from_iter(pages);
     while let Some((page, wanted)) = left.pop() {
         match read_hashes(view, bucket, PagePlace { tenant, page }, &wanted) {
-            Ok(read) => {
-                for (at, mut read) in read {
-                    if let Some(hashes) = hashes.get_mut(at) {
-                        hashes.append(&mut read);
-                    }
-                }
-            }
+            Ok(read) => read.into_iter().for_each(|(at, read)| visit(at, read)),
             // Some of them may still be readable.
             Err(error) if is_damaged(&error) && wanted.len() > 1 => {
                 left.extend(wanted.into_iter().map(|one| (page, BTreeMap::from([one]))));
@@ -404,13 +421,12 @@ pub(super) fn count_traces(
             Err(error) => return Err(error),
         }
     }
-    let tallies = traces.iter().zip(hashes);
-    Ok(tallies
-        .map(|((_, trace), hashes)| tally_of(*trace, hashes))
-        .collect())
+    Ok(())
 }
 
 type FragmentKey = (ShardId, TraceId, Lsn);
+/// By page, fragments with the indexes of their traces.
+type WantedPages = BTreeMap<u64, BTreeMap<FragmentKey, usize>>;
 
 /// The hashes of the spans of some fragments on a page, each with the value that `wanted` has for its key.
 fn read_hashes(

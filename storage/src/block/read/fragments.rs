@@ -3,17 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::RangeInclusive;
 
 use redb::ReadOnlyTable;
 use spandrel_model::evaluate::Projection;
-use spandrel_model::ids::{Bucket, SpanId};
+use spandrel_model::ids::{Bucket, SpanId, UnixNanos};
 use spandrel_model::otlp::RawContext;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::stored_page::{PageCache, page_error, read_resource};
 use super::{FragmentLocation, current_location, stored_page, tenant_of};
 use crate::block::error::{BlockError, corrupt, panic_as_damage};
-use crate::block::schema::RESOURCES;
+use crate::block::limits::FEW_FRAGMENTS;
+use crate::block::schema::{PAGES, RESOURCES};
 use crate::block::store::BlockStore;
 use crate::page::{ContextHash, PageReader, PlacedFragment, RebuiltSpan, read_context};
 
@@ -82,45 +84,65 @@ impl BlockStore {
         })
     }
 
-    /// The ids of the spans of each fragment, read from the id column alone. Empty when that column is damaged.
+    /// Calls `visit` with the index of each fragment and the ids of its spans, read from the id column alone. A fragment is
+    /// left out if that column is damaged.
     ///
     /// # Errors
     /// When a block cannot be read.
-    pub fn span_ids(&self, locations: &[FragmentLocation]) -> Result<Vec<Vec<SpanId>>, BlockError> {
-        let mut found = vec![Vec::new(); locations.len()];
+    pub fn visit_span_ids(
+        &self,
+        locations: &[FragmentLocation],
+        visit: &mut dyn FnMut(usize, Vec<SpanId>),
+    ) -> Result<(), BlockError> {
         self.read_pages(locations, None, &mut |page, fragments| {
             let failed = page_error(page.bucket, page.page);
             for (at, fragment) in fragments {
-                let ids = page.reader.ids_of(fragment).map_err(&failed)?;
-                if let Some(place) = found.get_mut(*at) {
-                    *place = ids;
-                }
+                visit(*at, page.reader.ids_of(fragment).map_err(&failed)?);
             }
             Ok(())
-        })?;
-        Ok(found)
+        })
     }
 
-    /// The hashes of the spans of each fragment. Damage leaves some or all of them out.
+    /// Calls `visit` with the index of each fragment and the hashes of its spans. A damaged fragment is left out.
     ///
     /// # Errors
     /// When a block cannot be read.
-    pub fn span_hashes(&self, locations: &[FragmentLocation]) -> Result<Vec<Vec<u64>>, BlockError> {
-        let mut found = vec![Vec::new(); locations.len()];
+    pub fn visit_span_hashes(
+        &self,
+        locations: &[FragmentLocation],
+        visit: &mut dyn FnMut(usize, Vec<u64>),
+    ) -> Result<(), BlockError> {
         self.read_pages(locations, None, &mut |page, fragments| {
-            // A damaged page is read again, fragment by fragment.
-            for (at, _) in fragments {
-                if let Some(hashes) = found.get_mut(*at) {
-                    hashes.clear();
-                }
-            }
+            let mut hashes = BTreeMap::<usize, Vec<u64>>::new();
             page.visit(fragments, &mut |at, _, _, span| {
-                if let Some(hashes) = found.get_mut(at) {
-                    hashes.push(xxh3_64(span));
-                }
-            })
-        })?;
-        Ok(found)
+                hashes.entry(at).or_default().push(xxh3_64(span))
+            })?;
+            hashes
+                .into_iter()
+                .for_each(|(at, hashes)| visit(at, hashes));
+            Ok(())
+        })
+    }
+
+    /// Removes fragments of a trace whose pages have no span with such a start. Equal spans start at the same time, so new
+    /// spans of a long trace are compared with its last pages only.
+    pub fn retain_with_starts(
+        &self,
+        fragments: &mut Vec<FragmentLocation>,
+        starts: &RangeInclusive<UnixNanos>,
+    ) {
+        if fragments.len() <= FEW_FRAGMENTS {
+            return;
+        }
+        let row_of = |fragment: &FragmentLocation| {
+            let view = self.view(fragment.bucket)?;
+            let place = (tenant_of(&view, &fragment.tenant)?, fragment.page);
+            Ok(view.table(PAGES)?.get(place)?.map(|row| row.value()))
+        };
+        fragments.retain(|fragment| match panic_as_damage(|| row_of(fragment)) {
+            Ok(Some((_, _, first, last))) => first <= starts.end().0 && starts.start().0 <= last,
+            Ok(None) | Err(_) => true,
+        });
     }
 
     fn read_pages(

@@ -7,6 +7,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
 use super::marks::Marks;
+use super::misfiled::note_checked;
 use crate::block::continued::note_listed;
 use crate::block::digests::put_digest;
 use crate::block::digests::sums::remove_sums;
@@ -73,9 +74,10 @@ pub(crate) fn get_meta(transaction: &WriteTransaction) -> Result<Meta, BlockErro
 }
 
 pub(crate) fn put_meta(transaction: &WriteTransaction, meta: &Meta) -> Result<(), BlockError> {
-    let mut table = transaction.open_table(META)?;
-    table.insert(META_KEY, meta.encode().as_slice())?;
-    Ok(())
+    transaction
+        .open_table(META)?
+        .insert(META_KEY, meta.encode().as_slice())?;
+    note_checked(transaction, meta)
 }
 
 fn tenant_number(transaction: &WriteTransaction, tenant: &TenantId) -> Result<u16, BlockError> {

@@ -1,5 +1,7 @@
 //! Finds the marks of the fragments that are written to a block.
 
+use std::rc::Rc;
+
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use spandrel_model::ids::{Bucket, ShardId, SpanId, TraceId};
@@ -37,32 +39,27 @@ fn invalid(_: PageError) -> BlockError {
     BlockError::Invalid { part: "page" }
 }
 
-/// The traces of a write.
-#[derive(Default)]
-struct WrittenTraces {
-    /// The traces that have several fragments in the write.
-    several: HashSet<(ShardId, TraceId), FixedState>,
-    /// The spans that stored fragments and earlier pages of the write have of traces with several fragments.
-    spans: HashSet<(TraceId, SpanId), FixedState>,
-}
+type SpanIds = HashSet<SpanId, FixedState>;
+/// For each trace with several fragments in a write, the ids of the spans on the pages so far.
+type WrittenIds = HashMap<(ShardId, TraceId), SpanIds, FixedState>;
 
 impl BlockStore {
     /// The marks for a write. A fragment is no original if its trace has another one that cannot be read.
     pub(crate) fn marks_for(&self, write: &BlockWrite) -> Marks {
         let mut marks = Marks::default();
-        let (mut traces, mut seen) = (
-            WrittenTraces::default(),
-            HashSet::<_, FixedState>::default(),
-        );
+        let mut written = WrittenIds::default();
+        let mut seen = HashSet::<_, FixedState>::default();
         for fragment in write.pages.iter().flat_map(|page| &page.fragments) {
             let trace = (fragment.head.shard, fragment.head.trace_id);
             if !seen.insert(trace) {
-                traces.several.insert(trace);
+                written.entry(trace).or_default();
             }
         }
         for page in &write.pages {
             // Without an answer, queries compare the fragments themselves.
-            let originals = self.originals(write, page, &mut traces).unwrap_or_default();
+            let originals = self
+                .originals(write, page, &mut written)
+                .unwrap_or_default();
             for (fragment, is_original) in page.fragments.iter().zip(originals) {
                 marks.0.entry(fragment.head.key()).or_default().is_original = is_original;
             }
@@ -80,30 +77,48 @@ impl BlockStore {
         &self,
         write: &BlockWrite,
         page: &EncodedPage,
-        traces: &mut WrittenTraces,
+        written: &mut WrittenIds,
     ) -> Result<Vec<bool>, BlockError> {
         let heads = page.fragments.iter().map(|fragment| fragment.head);
         let wanted: Vec<_> = heads.map(|head| (head.shard, head.trace_id)).collect();
         let starts = page.min_start..=page.max_start;
         let stored = self.fragments_of_all(Bucket(0), &write.tenant, &wanted, &starts)?;
-        let mut stored_ids = self.span_ids(&stored.concat())?.into_iter();
         let mut reader = PageReader::open(&page.bytes).map_err(invalid)?;
         let mut originals = Vec::with_capacity(wanted.len());
-        for ((fragment, trace), stored) in page.fragments.iter().zip(&wanted).zip(&stored) {
-            if stored.is_empty() && !traces.several.contains(trace) {
+        // The stored fragments of the page's traces, each with the index and the span ids of the new fragment.
+        let (mut others, mut owners) = (Vec::new(), Vec::new());
+        for (index, (fragment, mut stored)) in page.fragments.iter().zip(stored).enumerate() {
+            self.retain_with_starts(&mut stored, &starts);
+            let earlier = written.get_mut(&(fragment.head.shard, fragment.head.trace_id));
+            if stored.is_empty() && earlier.is_none() {
                 originals.push(true);
                 continue;
             }
-            let of_trace = |id| (trace.1, id);
-            let mut is_readable = true;
-            for ids in stored_ids.by_ref().take(stored.len()) {
-                is_readable &= !ids.is_empty();
-                traces.spans.extend(ids.into_iter().map(of_trace));
+            let ids = Rc::new(SpanIds::from_iter(
+                reader.ids_of(fragment).map_err(invalid)?,
+            ));
+            originals.push(
+                earlier
+                    .as_ref()
+                    .is_none_or(|earlier| earlier.is_disjoint(&ids)),
+            );
+            if let Some(earlier) = earlier {
+                earlier.extend(ids.iter());
             }
-            let ids = reader.ids_of(fragment).map_err(invalid)?;
-            let repeats = ids.iter().any(|id| traces.spans.contains(&of_trace(*id)));
-            originals.push(is_readable && !repeats);
-            traces.spans.extend(ids.into_iter().map(of_trace));
+            owners.extend(stored.iter().map(|_| (index, Rc::clone(&ids))));
+            others.append(&mut stored);
+        }
+        let mut disjoint = HashSet::<usize, FixedState>::default();
+        self.visit_span_ids(&others, &mut |at, stored| {
+            let is_disjoint = owners
+                .get(at)
+                .is_some_and(|(_, ids)| !stored.iter().any(|id| ids.contains(id)));
+            disjoint.extend(is_disjoint.then_some(at));
+        })?;
+        for (at, (index, _)) in owners.iter().enumerate() {
+            if let Some(is_original) = originals.get_mut(*index) {
+                *is_original &= disjoint.contains(&at);
+            }
         }
         Ok(originals)
     }

@@ -1,7 +1,9 @@
 //! Changes a block: commits pages, seals it, and removes tenants from it.
 
+pub(crate) mod builder;
 pub(crate) mod commit;
 pub(crate) mod marks;
+pub(crate) mod misfiled;
 pub(crate) mod prune;
 pub(crate) mod rewrite;
 #[cfg(test)]

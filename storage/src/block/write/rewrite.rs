@@ -12,27 +12,30 @@ use spandrel_model::summary::TraceSummary;
 use spandrel_model::tenancy::ErasedTraces;
 
 use super::commit::BlockWrite;
-use crate::block::continued::continued_in;
+use crate::block::continued::{LISTED_KEY, continued_in};
 use crate::block::copies::damaged::fragments_on;
 use crate::block::copies::export::{PagePlace, tenant_name, whole_page};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
-use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES};
-use crate::block::schema::{PAGES, TENANTS, locator_key};
+use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES, TABLE_LOCATORS};
+use crate::block::locators::Locators;
+use crate::block::schema::{META, PAGES, TENANTS, locator_key};
 use crate::block::store::{BlockOptions, BlockStore};
 use crate::page::EncodedPage;
 
 impl BlockWrite {
-    /// Removes these traces. Returns whether it had any. Pages keep their marks.
+    /// Removes these traces, and misfiled fragments. Returns whether it had any. Pages keep their marks.
     ///
     /// # Errors
     /// When a page is malformed, or memory is short.
     pub fn erase(&mut self, traces: &BTreeSet<TraceId>) -> Result<bool, BlockError> {
         let (summaries, mut had_any) = (self.summaries.len(), false);
-        self.summaries.retain(|one| !traces.contains(&one.trace_id));
+        self.summaries
+            .retain(|summary| !traces.contains(&summary.trace_id));
+        let summarised = self.summarised();
         for page in std::mem::take(&mut self.pages) {
             let mut kept = page.fragments.clone();
-            kept.retain(|one| !traces.contains(&one.head.trace_id));
+            kept.retain(|fragment| summarised.contains(&fragment.head.key()));
             had_any |= kept.len() < page.fragments.len();
             if !kept.is_empty() {
                 let invalid = |_| BlockError::Invalid { part: "page" };
@@ -105,8 +108,12 @@ impl BlockRewrite {
     ) -> Result<Self, BlockError> {
         let old = store.file(bucket)?;
         let sequence = old.meta().last_sequence;
+        let draft = store.draft(dir, bucket)?;
+        if matches!(old.view(&store.open)?.locators()?, Locators::Runs(_)) {
+            draft.use_runs_from(TABLE_LOCATORS);
+        }
         Ok(Self {
-            draft: store.draft(dir, bucket)?,
+            draft,
             old,
             erased,
             pages: VecDeque::new(),
@@ -244,12 +251,17 @@ impl BlockRewrite {
         let key = locator_key(tenant, summary.shard, summary.trace_id, summary.fragment);
         Ok(match view.locators()?.get(key)? {
             None => false,
-            Some(located) if located.sequence == 0 => true,
             Some(located) => draft.summary_at(bucket, located.sequence)? != *summary,
         })
     }
 
     fn copy_continued(&self, view: &View) -> Result<(), BlockError> {
+        if view.table(META)?.get(LISTED_KEY)?.is_none() {
+            self.draft.change(self.old.bucket, |transaction| {
+                transaction.open_table(META)?.remove(LISTED_KEY)?;
+                Ok(())
+            })?;
+        }
         for row in view.table(TENANTS)?.iter()? {
             let tenant: TenantId = row?.0.value().parse().map_err(|_| corrupt("tenant"))?;
             let erased = self.erased.of_tenant(&tenant);

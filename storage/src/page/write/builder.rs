@@ -200,10 +200,7 @@ impl PageBuilder {
 
     /// Like [`Self::finish`], for a page that this node stores. It prepares its digest, and counts the values of all its
     /// attributes for its tenant.
-    ///
-    /// # Errors
-    /// As [`Self::finish`].
-    pub fn finish_counted(
+    pub(crate) fn finish_counted(
         &mut self,
         tenant: &TenantId,
         cardinality: &mut Cardinality,
@@ -241,7 +238,8 @@ impl PageBuilder {
         page.map(Some)
     }
 
-    fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
+        self.contexts.clear();
         self.arena.clear();
         self.rows.clear();
         self.pending.clear();
