@@ -19,6 +19,9 @@ use spandrel_storage::values::ValueIndex;
 use crate::limits::{JOURNAL_SLICES, MOST_OPEN_SEGMENTS, OPEN_SEGMENT_BYTES};
 use crate::node::{NodeOptions, StartError, start_error};
 
+/// The directory in which blocks and archives are built again without misfiled fragments.
+pub(crate) const HEALING_DRAFTS: &str = "healing";
+
 /// Wraps the disk, so that failed writes are counted, and a failed sync stops the process and is known to the next start.
 pub(crate) async fn guard_disk(options: &NodeOptions, env: Env) -> Result<Env, StartError> {
     let (inner, halt) = (Arc::clone(&env.disk), Arc::clone(&env.halt));
@@ -97,8 +100,8 @@ pub(crate) async fn open_storage(
             filter_bytes: memory.block_filter_bytes(),
             summary_cache_bytes: memory.grown(Cache::Summaries, usual.summary_cache_bytes),
             column_cache_bytes: memory.grown(Cache::Columns, usual.column_cache_bytes),
+            full_page_spans: u32::try_from(outside.page_sizes.page.spans).unwrap_or(u32::MAX),
             boot,
-            ..usual
         };
         let blocks = BlockStore::open(Arc::clone(disk), &dir.join("blocks"), blocks);
         let blocks = blocks.map_err(|reason| start_error("open the blocks")(&reason))?;
@@ -107,16 +110,24 @@ pub(crate) async fn open_storage(
         let values =
             ValueIndex::open_within(Arc::clone(disk), &dir.join("values"), files.store_files());
         let values = values.map_err(|reason| start_error("open the value index")(&reason))?;
+        let forget = |bucket| {
+            let is_gone = |other| other == bucket;
+            values.remove(&is_gone);
+            index
+                .remove(&is_gone)
+                .map(drop)
+                .map_err(std::io::Error::other)
+        };
         for (bucket, block_id, sequence) in index.buckets() {
             let failed = start_error("compare the blocks with the index");
             let is_older = blocks.notice_older_copy(bucket, block_id, sequence);
             // The indexes would skip the next pages, which get the numbers of lost ones.
             if is_older.map_err(|reason| failed(&reason))? {
-                let is_gone = |other| other == bucket;
-                values.remove(&is_gone);
-                index.remove(&is_gone).map_err(|reason| failed(&reason))?;
+                forget(bucket).map_err(|reason| failed(&reason))?;
             }
         }
+        // Before the replay, which takes a stored fragment for a sign that its spans need no page.
+        blocks.remove_misfiled(&dir.join(HEALING_DRAFTS), &forget);
         Ok::<_, StartError>((journal, damage, blocks, index, values))
     });
     let (journal, damage, blocks, index, values) = opened.await?;

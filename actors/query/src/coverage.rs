@@ -95,6 +95,10 @@ pub(crate) enum Gap {
         "this node is still looking for very late spans in the data of an older version, so a result may be only a part of its trace: try later"
     )]
     Unexamined,
+    #[error(
+        "an archive of an older version is not read until it is known to have no misfiled spans of another tenant: try later, or see `spandrel cold status`"
+    )]
+    Withheld,
     #[error("archives cannot be read: {0}")]
     Unreadable(String),
     #[error("this node has not downloaded the lists of these archives from the cold store yet")]

@@ -1,17 +1,17 @@
 //! Reads a part of an archive, and takes the selected spans from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::otlp::{RawSpan, TracesDataWriter, span_start, with_sampling_threshold};
+use spandrel_model::otlp::{RawSpan, TracesDataWriter, with_sampling_threshold};
 use spandrel_model::policy::Upstream;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::Store;
 use spandrel_storage::archive::{ArchiveError, Request, names};
-use spandrel_storage::page::{EncodedPage, PageError, PlacedFragment};
+use spandrel_storage::page::PlacedFragment;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::plan::{Corrections, PlannedPart};
@@ -106,7 +106,13 @@ impl ReadPart {
     ) -> Result<Vec<(TraceId, ScannedSpans)>, ArchiveError> {
         let source = &self.planned.source;
         let page = source.head.decode_page(&self.page)?;
-        let mut kept = kept_traces(&page, self.summaries.clone()).map_err(|_| damaged_page())?;
+        let mut kept = kept_traces(self.summaries.clone());
+        // A fragment without a summary is misfiled, and may be another tenant's.
+        let summarised = BTreeSet::from_iter(
+            self.summaries
+                .iter()
+                .map(|summary| (summary.shard, summary.trace_id, summary.fragment)),
+        );
         for (id, trace) in &mut kept {
             trace.start = corrections
                 .starts
@@ -122,6 +128,7 @@ impl ReadPart {
         }
         let (fragments, kept): (Vec<&PlacedFragment>, Vec<Kept>) = (page.fragments.iter())
             .filter(|fragment| source.shards.contains(fragment.head.shard))
+            .filter(|fragment| summarised.contains(&fragment.head.key()))
             .filter_map(|fragment| Some((fragment, *kept.get(&fragment.head.trace_id)?)))
             .filter(|(_, kept)| range.contains(&kept.start))
             .unzip();
@@ -154,30 +161,13 @@ impl ReadPart {
     }
 }
 
-/// The facts of each trace in a page: those of its newest summary. A trace without one starts with its earliest span.
-fn kept_traces(
-    page: &EncodedPage,
-    mut summaries: Vec<TraceSummary>,
-) -> Result<BTreeMap<TraceId, Kept>, PageError> {
+/// The facts of each trace in a page: those of its newest summary.
+fn kept_traces(mut summaries: Vec<TraceSummary>) -> BTreeMap<TraceId, Kept> {
     summaries.sort_by_key(|summary| summary.fragment.age());
     let mut kept = BTreeMap::new();
     for summary in summaries {
         let (start, probability) = (summary.start, summary.decision.probability);
         kept.insert(summary.trace_id, Kept { start, probability });
     }
-    let others = page.fragments.iter();
-    let others: Vec<_> = others
-        .filter(|fragment| !kept.contains_key(&fragment.head.trace_id))
-        .collect();
-    page.visit(&others, None, &mut |at, _, span| {
-        let start = span_start(span).unwrap_or(page.min_start);
-        let start = start.max(page.min_start).min(page.max_start);
-        if let Some(fragment) = others.get(at) {
-            let probability = CERTAIN;
-            let entry = kept.entry(fragment.head.trace_id);
-            let trace = entry.or_insert(Kept { start, probability });
-            trace.start = trace.start.min(start);
-        }
-    })?;
-    Ok(kept)
+    kept
 }

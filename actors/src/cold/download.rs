@@ -209,6 +209,9 @@ impl ColdNode {
         }
         self.has_lists
             .fetch_and(head.vocabulary_request().is_some(), Ordering::Relaxed);
+        if head.needs_check {
+            self.expect_checks();
+        }
         Ok(())
     }
 

@@ -15,7 +15,7 @@
 //! | `saved`, `founding` | writes the settings to the store, and founds a cluster from them |
 //! | `adoption`, `inventory`, `rehearsal` | takes a store over, or follows it without writing |
 //! | `gaps`, `losses` | finds the archives that a store lacks, and mends or reports them |
-//! | `erasure` | writes archives again without erased traces, and deletes the objects that no manifest names |
+//! | `erasure` | writes archives again without erased traces and misfiled fragments, and deletes the objects that no manifest names |
 //! | `port`, `switch`, `work`, `peers`, `usage` | serves the commands of operators, over all nodes |
 //!
 //! The work runs in jobs and not in actors, because a node that stops must cancel a request to a slow store. Nothing here
@@ -83,6 +83,7 @@ pub(crate) use port::ColdPort;
 enum Activity {
     Archiving,
     Downloading,
+    Healing,
     Leading,
     Merging,
     Restoring,
@@ -107,6 +108,9 @@ pub(crate) struct ColdNode {
     /// Held while the store is adopted.
     adopting: tokio::sync::Mutex<()>,
     restoring: tokio::sync::Mutex<restore::Restored>,
+    /// Held while archives are written again.
+    rewriting: tokio::sync::Mutex<()>,
+    healing: erasure::Healing,
     leading: Mutex<leader::Leading>,
     losses: losses::Losses,
     work: work::Work,
@@ -138,6 +142,8 @@ impl ColdNode {
             has_lists: AtomicBool::new(false),
             adopting: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
+            rewriting: tokio::sync::Mutex::default(),
+            healing: erasure::Healing::default(),
             leading: Mutex::default(),
             losses: losses::Losses::default(),
             work: work::Work::default(),
@@ -150,6 +156,7 @@ impl ColdNode {
             let opened = node.shared.block(Stage::Archive, open).await;
             node.note(Activity::Downloading, &opened.map_err(ColdError::from));
             node.shared.cold.unexamined.set(Unexamined::ALL);
+            node.expect_checks();
         } else {
             // The command that names a store looks at it first.
             node.shared.cold.findings.end_look(true);
@@ -158,6 +165,7 @@ impl ColdNode {
         for activity in [
             Activity::Archiving,
             Activity::Downloading,
+            Activity::Healing,
             Activity::Leading,
             Activity::Merging,
             Activity::Restoring,
@@ -184,6 +192,7 @@ impl ColdNode {
             self.note(activity, &outcome);
             let (pause_ms, next_retry_ms) = match outcome {
                 Ok(()) if activity == Activity::Watching => (COLD_WATCH_MS, COLD_RETRY_MS),
+                Ok(()) if activity == Activity::Healing => (0, COLD_RETRY_MS),
                 Ok(()) => (COLD_ROUND_MS, COLD_RETRY_MS),
                 Err(_) => (retry_ms, (2 * retry_ms).min(COLD_LONGEST_RETRY_MS)),
             };
@@ -212,6 +221,7 @@ impl ColdNode {
                 self.download().await.and(listed)?;
                 self.add_lists().await
             }),
+            Activity::Healing => Box::pin(self.heal()),
             Activity::Leading => Box::pin(self.lead()),
             Activity::Merging => Box::pin(self.merge_ids()),
             Activity::Restoring => Box::pin(self.restore(None)),

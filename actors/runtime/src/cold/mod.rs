@@ -88,6 +88,8 @@ pub struct Archives {
     pub findings: Findings,
     /// The archives whose lists of continued traces the catalogue lacks.
     pub unexamined: Unexamined,
+    /// The archives that are being checked for misfiled fragments.
+    pub unchecked: Unexamined,
     /// This process has begun no archive of this hour or a later one. It rises only under the lock for writing blocks.
     pub begun_before: AtomicU32,
     env: Env,
@@ -113,6 +115,7 @@ impl Archives {
             pieces: PieceCache::new(memory),
             findings: Findings::default(),
             unexamined: Unexamined::default(),
+            unchecked: Unexamined::default(),
             begun_before: AtomicU32::new(0),
             env: env.clone(),
             own_store: dir.join("store"),

@@ -1,6 +1,7 @@
 //! Erases traces from the store. An archive with one becomes a block again, without it, and that is archived. The manifest
 //! changes when the new objects have been read back, and the old ones then go as [`strays`].
 
+mod misfiled;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +19,9 @@ use spandrel_storage::block::{BlockError, BlockStore, BlockWrite, FrozenBlock};
 use spandrel_storage::values::ValueIndex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::ColdNode;
+pub(super) use self::misfiled::Healing;
 use super::error::ColdError;
+use super::{ColdNode, OwnStore};
 use crate::erasure::Progress;
 use crate::limits::{COUNT_CREDIT_BYTES, DOWNLOAD_ID_BYTES};
 
@@ -38,6 +40,7 @@ impl ColdNode {
         if settings.tier.is_none() || settings.is_read_only {
             return Ok(());
         }
+        let _rewriting = self.rewriting.lock().await;
         // A cluster that is founded from the store from now on knows the ids, and finishes the work.
         let mut outcome = self.save_settings().await;
         for (done, tenant) in erased.tenants.keys().enumerate() {
@@ -159,6 +162,23 @@ impl ColdNode {
             .draft_dir(2 * old.bytes)
             .await
             .map_err(ColdError::Node)?;
+        self.replace_archive(&own, head, dir, erased).await?;
+        tracing::info!(
+            bucket = old.id.bucket.0,
+            "an archive was written again without erased traces"
+        );
+        Ok(())
+    }
+
+    /// Replaces an archive by one without erased traces and misfiled fragments, which is built in an empty directory.
+    async fn replace_archive(
+        &self,
+        own: &OwnStore,
+        head: &Arc<Head>,
+        dir: Arc<Path>,
+        erased: &Arc<ErasedTraces>,
+    ) -> Result<(), ColdError> {
+        let old = &head.entry;
         let draft = self.block_of(&own.store, head, &dir, erased).await?;
         // Readers take an archive with fewer spans from the same source for an earlier one.
         let id = xxh3_64_with_seed(&old.source.to_le_bytes(), erased.erasure.0);
@@ -173,18 +193,13 @@ impl ColdNode {
             Some(spans) => Some(self.write_archive(&own.store, &source, spans).await?),
             None => None,
         };
-        self.change_manifest(&own, old.id.bucket, &|manifest| {
-            manifest.replace(&old.id, new.clone());
+        self.change_manifest(own, old.id.bucket, &|manifest| {
+            manifest.replace(&old.id, new.clone())
         })
-        .await?;
-        tracing::info!(
-            bucket = old.id.bucket.0,
-            "an archive was written again without erased traces"
-        );
-        Ok(())
+        .await
     }
 
-    /// The first of these parts that one request gives, without the erased traces. Also returns whether they had any, and
+    /// The first of these parts that one request gives, without erased traces and misfiled fragments. Also returns whether they had any, and
     /// their number.
     async fn read_parts(
         &self,

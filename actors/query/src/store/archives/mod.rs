@@ -110,6 +110,7 @@ impl Store {
             .catch_up(&state, until.saturating_duration_since(Instant::now()))
             .await;
         unknown.extend(lagging.last().map(|last| (Gap::Lagging, *last)));
+        cold.unchecked.passes(needed, until).await;
         let limits = self.shared.quotas.limits(&state);
         Some(self.archives.get_or_init(|| Archives {
             shared: Arc::clone(&self.shared),
