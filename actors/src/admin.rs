@@ -110,6 +110,12 @@ impl Admin for AdminPort {
             policies: set.describe(),
             retention_seconds: state.retention_seconds,
             expiry_paused_because: self.clock.pause(),
+            paging_fails_because: (shared.gauges.paging_failure.lock().as_ref()).map(|failure| {
+                format!(
+                    "{} kept traces stay in the journal: {}",
+                    failure.traces, failure.reason
+                )
+            }),
             oldest_release: first_release(required_version(&state)).to_owned(),
             bounds: shared.bounds.current(),
         }

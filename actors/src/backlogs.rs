@@ -58,6 +58,12 @@ fn report_queues(shared: &Shared) {
     gauge!("spandrel_window_waiting_requests").set(shared.fair_shares.waiting_requests() as f64);
     gauge!("spandrel_writer_queue_bytes").set(gauges.writer_bytes.load(Ordering::Relaxed) as f64);
     gauge!("spandrel_unpaged_traces").set(Gauges::total(&gauges.unpaged_traces) as f64);
+    let failed = gauges
+        .paging_failure
+        .lock()
+        .as_ref()
+        .map_or(0, |failure| failure.traces);
+    gauge!("spandrel_paging_failed_traces").set(failed as f64);
 }
 
 fn report_decisions(shared: &Shared) {

@@ -282,6 +282,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Time since the oldest data that an index lacks was stored in a block",
     ),
     (
+        "spandrel_paging_failed_traces",
+        "Kept traces that could not be written to a block, and stay in the journal",
+    ),
+    (
         "spandrel_journal_age_seconds",
         "Time that the journal covers",
     ),

@@ -6,6 +6,7 @@
 
 mod access;
 mod accidents;
+mod bounds;
 mod copies;
 mod counts;
 mod deletion;
@@ -20,8 +21,10 @@ mod inventory;
 mod late;
 mod limits;
 mod membership;
+mod misfiled;
 mod mover;
 mod node;
+mod paging;
 mod peer_bytes;
 mod policy;
 mod rates;

@@ -101,6 +101,7 @@ fn tick(shard: &mut ShardState, step: &Step<'_>) {
     let scope = PagingScope {
         all: false,
         followed: true,
+        bytes: u64::MAX,
     };
     let kept = shard.collect_kept(step.now, scope, &|_| "".into());
     shard.paged(&Vec::from_iter(kept.iter().map(|trace| trace.paged())));

@@ -11,7 +11,7 @@ use spandrel_model::ids::{Lsn, TraceId, UnixNanos};
 use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
     MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
-    MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES,
+    MAX_TRACE_BYTES, MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES,
 };
 use spandrel_model::meaning::Role;
 use spandrel_model::policy::Upstream;
@@ -176,7 +176,8 @@ impl ShardState {
         self.pass_on(&entry, (lsn, arrival), batch, &passed_on, may_be_older);
         match &mut entry.phase {
             Phase::Kept(kept) => {
-                kept.ready &= applied.spans == 0;
+                // A large trace may never pause, and the journal cannot be trimmed while it waits.
+                kept.ready &= applied.spans == 0 || entry.bytes >= MAX_TRACE_BYTES;
                 self.kept_spans += u64::from(entry.span_count() - spans_before);
                 self.kept_span_bytes += entry.bytes - bytes_before;
                 applied.late = applied.spans;

@@ -22,6 +22,8 @@ pub const REPEATED_VERDICTS_MS: u64 = 120_000;
 pub const MAX_LINKED_SPANS: u32 = 10_000;
 /// Bytes that the pager and the budgets of tenants assume for a span of which only a verdict is known: about those of the demo's spans.
 pub const ASSUMED_SPAN_BYTES: u64 = 512;
+/// Bytes as which a smaller trace counts in a paging job, which also holds its verdict and its summary.
+pub(crate) const LEAST_PAGING_BYTES: u64 = 2_048;
 /// Most operations that a dry run remembers of a trace. An entry has at most 96, and late spans add theirs; each addition
 /// copies the set.
 pub const MAX_DRY_RUN_TRACE_OPERATIONS: usize = 256;

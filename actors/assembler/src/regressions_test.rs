@@ -248,7 +248,7 @@ fn a_replayed_keep_is_not_paged_before_it_is_committed() {
     shard.send(1, &[error_span(1, 0)]);
     shard.commit();
     let at = shard.state.applied();
-    assert_eq!(shard.state.kept_backlog(u64::MAX, EVERYTHING).0, []);
+    assert_eq!(shard.state.kept_backlog(EVERYTHING).0, []);
     assert_eq!(shard.state.backlog().1, super::PagingBacklog::default());
 
     // When the replica starts again and the keep is after the commit position, the trace is removed.
@@ -261,7 +261,7 @@ fn a_replayed_keep_is_not_paged_before_it_is_committed() {
 
     // When the keep is committed, the trace waits for its page.
     shard.state.commit_up_to(at);
-    assert_eq!(shard.state.kept_backlog(u64::MAX, EVERYTHING).0.len(), 1);
+    assert_eq!(shard.state.kept_backlog(EVERYTHING).0.len(), 1);
 }
 
 /// A trace was dropped, and late spans arrived. A replica joined that knew the drop already. It took the late spans,

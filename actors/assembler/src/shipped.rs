@@ -128,6 +128,7 @@ mod tests {
     const ALL: PagingScope = PagingScope {
         all: true,
         followed: true,
+        bytes: u64::MAX,
     };
     const FOLLOWED: PagingScope = PagingScope {
         followed: false,
@@ -206,7 +207,7 @@ mod tests {
             Err(Differs::Spans)
         );
         let mut follower = replica(&span(2, 1));
-        let waiting = |shard: &TestShard| shard.state.kept_backlog(u64::MAX, FOLLOWED).0.len();
+        let waiting = |shard: &TestShard| shard.state.kept_backlog(FOLLOWED).0.len();
         assert_eq!(waiting(&follower), 0, "its page comes from the primary");
         let fewer = ShippedTrace {
             references: shipped.references[..1].to_vec(),

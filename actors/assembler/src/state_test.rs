@@ -407,16 +407,19 @@ fn a_paging_job_collects_the_oldest_traces() {
     shard.wait(20);
 
     // A job lists traces up to the bytes of two, and collects those.
-    let (backlog, more) = shard.step(|state, _, _| state.kept_backlog(u64::MAX, READY));
+    let (backlog, more) = shard.step(|state, _, _| state.kept_backlog(READY));
     assert_eq!((backlog.len(), more), (3, false));
     assert!(backlog.is_sorted());
-    let two_bytes = backlog[0].1 + backlog[1].1;
-    let (first, more) = shard.step(|state, _, _| state.kept_backlog(two_bytes, READY));
-    let taken = shard.step(|state, _, _| state.collect_kept(first[1].0, READY, &|_| "all".into()));
+    let two = crate::PagingScope {
+        bytes: backlog[0].1 + backlog[1].1,
+        ..READY
+    };
+    let (first, more) = shard.step(|state, _, _| state.kept_backlog(two));
+    let taken = shard.step(|state, _, _| state.collect_kept(END_OF_TIME, two, &|_| "all".into()));
 
     // Only the third trace is left.
     assert_eq!((first.len(), more, taken.len()), (2, true, 2));
-    let (rest, more) = shard.step(|state, _, _| state.kept_backlog(u64::MAX, READY));
+    let (rest, more) = shard.step(|state, _, _| state.kept_backlog(READY));
     assert_eq!((rest, more), (vec![backlog[2]], false));
 }
 

@@ -83,6 +83,7 @@ pub(crate) fn error_span(id: u64, parent: u64) -> TestSpan {
 pub(crate) const READY: PagingScope = PagingScope {
     all: false,
     followed: true,
+    bytes: u64::MAX,
 };
 /// All kept traces.
 pub(crate) const EVERYTHING: PagingScope = PagingScope { all: true, ..READY };

@@ -6,7 +6,7 @@ use spandrel_raft::ProposeError;
 use spandrel_storage::block::BlockError;
 use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::JournalError;
-use spandrel_storage::page::{PageError, PageFull};
+use spandrel_storage::page::PageError;
 
 /// Pages could not be built, stored or indexed.
 #[derive(Debug, thiserror::Error)]
@@ -16,8 +16,6 @@ pub enum WriteError {
     #[error(transparent)]
     Page(#[from] PageError),
     #[error(transparent)]
-    PageFull(#[from] PageFull),
-    #[error(transparent)]
     Block(#[from] BlockError),
     #[error(transparent)]
     Index(#[from] IndexError),
@@ -25,6 +23,8 @@ pub enum WriteError {
     Io(#[from] std::io::Error),
     #[error("bucket {} has no summary after {after}", bucket.0)]
     NoSummary { bucket: Bucket, after: u64 },
+    #[error("the spans of trace {0} cannot be read again")]
+    Unscannable(TraceId),
 }
 
 /// Pages could not be shipped to another node, or copied from one.

@@ -1,13 +1,16 @@
 //! Limits of this crate, each with its unit and reason.
 
-/// Spans in a full page. A span takes 45 bytes, and decoding the page takes 0.6 ms (measured).
-pub const PAGE_SPANS: usize = 5_000;
 /// Maximum number of records between the oldest kept trace that waits for a page and the oldest open trace of the
 /// shard: a restart must replay them. From there on pages are written even if they are not full, and merged into full
 /// ones when their bucket is sealed. About 3 s at 200,000 spans a second.
 pub const PAGE_MAX_RECORDS: u64 = 600;
-/// Share of the credit pool, in 1/256, that the span bytes of one paging job may take.
+/// The span bytes of a paging job are at most this part of the credit pool's size, in 1/256: a small node has small jobs.
 pub const PAGING_SHARE_256: u64 = 24;
+/// Milliseconds after which traces that could not be written are tried again. Other traces are written meanwhile.
+pub const PAGING_RETRY_MS: u64 = 1_000;
+/// Most spans of a trace that a commit reads again to count them, while other commits wait. A larger trace counts the rows of
+/// its fragments, from which the pager and the copier have removed the spans that were stored already.
+pub const MAX_RECOUNTED_SPANS: u64 = 100_000;
 /// Summaries that are collected in memory for a segment of the index. Smaller segments cost 2 to 3 times the CPU per
 /// trace (measured).
 pub const INDEX_STEP_SUMMARIES: usize = 10_000;
@@ -61,7 +64,7 @@ pub const COPY_QUIET_MS: u64 = 1_000;
 /// Milliseconds for which a node goes on reporting a lost block after it has withdrawn as its holder: longer than a query that
 /// was planned before usually lasts.
 pub const WITHDRAWN_GRACE_MS: u64 = 15_000;
-/// Maximum size of one part of a copy in bytes: several times a packed page with the largest trace.
+/// Maximum size of one part of a copy in bytes: several times the largest packed page.
 pub const MAX_COPY_PART_BYTES: u64 = 256 << 20;
 /// Memory credit in bytes for building a part: its pages (4 MiB and a page), their packed form, and the columns of two pages.
 pub const COPY_CREDIT_BYTES: u64 = 16 << 20;
@@ -93,7 +96,7 @@ pub const COPY_MAX_UNINDEXED: usize = 20_000;
 pub const LOST_AFTER_MS: u64 = 600_000;
 /// Bytes of pages at which a shipment is closed. It contains several pages, which the follower commits together.
 pub const SHIPMENT_BYTES: usize = 4 << 20;
-/// Maximum size of a shipment in bytes: a page with the largest trace.
+/// Maximum size of a shipment in bytes: several times the largest page that the pager builds.
 pub const MAX_SHIPMENT_BYTES: u64 = 64 << 20;
 /// Bytes in one piece of a shipment or of a copied part: half of the limit for a message between nodes.
 pub const PAGES_PIECE_BYTES: usize = 512 * 1024;

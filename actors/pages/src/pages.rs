@@ -53,7 +53,7 @@ pub enum FlushError {
     #[error("the node is stopping")]
     Stopping,
     #[error(transparent)]
-    Failed(#[from] WriteError),
+    Failed(#[from] Arc<WriteError>),
 }
 
 impl Pages {
@@ -149,14 +149,18 @@ impl Pages {
             let (reply, answer) = oneshot::channel();
             let asked = pager.cast(PagerMessage::Flush(reply));
             asked.map_err(|_| FlushError::Stopping)?;
-            answer.await.map_err(|_| FlushError::Stopping)??;
+            // The traces that were written are indexed, although others have failed.
+            let written = answer.await.map_err(|_| FlushError::Stopping)?;
             for indexer in indexers {
                 let (reply, answer) = oneshot::channel();
                 let asked = indexer.cast(IndexerMessage::Flush(reply));
                 asked.map_err(|_| FlushError::Stopping)?;
-                answer.await.map_err(|_| FlushError::Stopping)??;
+                answer
+                    .await
+                    .map_err(|_| FlushError::Stopping)?
+                    .map_err(Arc::new)?;
             }
-            Ok(())
+            Ok(written?)
         }
         .boxed()
     }

@@ -38,6 +38,7 @@ pub use counts::{Counts, Losses, OwnRecord, SilentBacklogs, backlog_in, first_un
 pub use env::buggify::{Buggify, Site};
 pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 pub use env::memory_store::{MemoryStore, MemoryStores};
+pub use env::page_sizes::PageSizes;
 pub use env::{BlockingMode, Clock, Env};
 pub use flow_inbox::FlowInbox;
 pub use messages::assembler_message::{
@@ -57,7 +58,7 @@ pub use settings::samplers::Samplers;
 pub use shared::Shared;
 pub use status::bounds::{Bounds, Enough, Shortage};
 pub use status::copy_progress::CopyProgress;
-pub use status::gauges::{Gauges, Waiting};
+pub use status::gauges::{Gauges, PagingFailure, Waiting};
 pub use status::label::label_value;
 pub use status::stage::{Stage, seconds};
 pub use status::start_phase::StartPhase;

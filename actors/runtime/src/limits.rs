@@ -13,6 +13,16 @@ pub const MAX_MESSAGE_BYTES: usize = 96;
 pub const PRESSURE_RETRY_MS: u64 = 1_000;
 /// Longest time in milliseconds that a kept trace waits for its page to fill.
 pub const PAGE_MAX_AGE_MS: u64 = 600_000;
+/// Spans in a full page. A span takes 45 bytes, and decoding the page takes 0.6 ms (measured).
+pub const PAGE_SPANS: usize = 5_000;
+/// Spans at which a fragment ends, and the rest of its trace goes to another page. Readers decode a page as a whole.
+pub const FRAGMENT_SPANS: usize = 20_000;
+/// Bytes of spans, resources and scopes at which a fragment ends, and bytes of spans at which a page does. A trace of this size
+/// is decided at once.
+pub const FRAGMENT_BYTES: usize = 5_000_000;
+/// Most bytes of spans that a paging job plans to write. The pager returns the credit of kept traces, so it must never wait for
+/// credit: with this bound its buffers are among the unbudgeted bytes.
+pub const PAGING_JOB_BYTES: usize = 14 << 20;
 /// Milliseconds between two checks of the disk.
 pub const DISK_CHECK_MS: u64 = 500;
 /// Checks in a row that find the same commit under way, after which the disk counts as hung: 5 s. A disk that is only
@@ -46,6 +56,8 @@ pub const CROWDED_CREDIT_PERCENT: u64 = 60;
 pub const CROWDED_REQUESTS_SHARE: u64 = 16;
 /// Milliseconds between two looks of a waiting export at the node: less than the admitted requests take.
 pub const CROWDED_POLL_MS: u64 = 5;
+/// Milliseconds after the last such wait for which a tenant counts as held back: the interval at which SDKs export.
+pub const HELD_BACK_MS: u64 = 5_000;
 /// Milliseconds after which requests that are still being read count only half: some round trips.
 pub const UPLOAD_HALF_LIFE_MS: u64 = 100;
 /// Bytes of credit for each trace that may wait for its history or a lookup before exports wait: 3,000 traces by default.

@@ -123,6 +123,7 @@ pub fn environment(clock: &Arc<TestClock>) -> Env {
         halt: Arc::new(|reason| panic!("the node halted: {reason}")),
         links: Arc::new(NoLinks),
         buggify: Buggify::default(),
+        page_sizes: Default::default(),
         stores: Arc::new(spandrel_runtime::MemoryStores::default()),
         secret: Arc::new(|| {
             // Different each time, like random bits, across all starts of a test program.

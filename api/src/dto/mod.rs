@@ -501,6 +501,9 @@ pub struct StatusResponse {
     /// The reason and the remedy while a leap of the clock pauses expiry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry_paused_because: Option<String>,
+    /// The number and the error while kept traces cannot be written to blocks. They stay in the journal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paging_fails_because: Option<String>,
     /// The oldest release that starts on the node's directory, such as `0.2`. Nodes before 0.3 do not say it.
     #[serde(default)]
     pub oldest_release: Option<String>,

@@ -40,6 +40,7 @@ impl StatusResponse {
             policies: status.policies,
             retention_seconds: status.retention_seconds,
             expiry_paused_because: status.expiry_paused_because,
+            paging_fails_because: status.paging_fails_because,
             oldest_release: Some(status.oldest_release),
             bounds: status.bounds,
             otlp_grpc_port: addresses.otlp_grpc.port(),

@@ -227,6 +227,19 @@ tests:
             exp_annotations:
               summary: "A trace has waited 10m 20s for its verdict at a: read the node's log and `spandrel node status`, then restart the node."
 
+  - name: some traces of a cannot be written, and b has failed only once
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_paging_failed_traces{node="a"}', values: 12x10}
+      - {series: 'spandrel_paging_failed_traces{node="b"}', values: 0x4 12 0x4}
+    alert_rule_test:
+      - alertname: SpandrelCannotWriteBlocks
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a}
+            exp_annotations:
+              summary: "a cannot write 12 kept traces to blocks, so its journal grows: `spandrel node status` names the error."
+
   - name: an indexer is stuck
     interval: 1m
     input_series:

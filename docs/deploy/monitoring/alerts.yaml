@@ -129,6 +129,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A trace has waited {{ $value | humanizeDuration }} for its verdict at {{ $labels.node }}: read the node's log and `spandrel node status`, then restart the node."
+      - alert: SpandrelCannotWriteBlocks
+        expr: spandrel_paging_failed_traces > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} cannot write {{ $value }} kept traces to blocks, so its journal grows: `spandrel node status` names the error."
       - alert: SpandrelIndexLags
         expr: spandrel_index_lag_seconds > 600
         for: 5m

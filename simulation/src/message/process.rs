@@ -322,6 +322,7 @@ pub(crate) fn page(side: &mut Side, log: &mut ShardLog) {
     let everything = PagingScope {
         all: true,
         followed: true,
+        bytes: u64::MAX,
     };
     let taken = side
         .state

@@ -385,6 +385,8 @@ pub struct NodeStatus {
     pub retention_seconds: u64,
     /// The reason and the remedy while a leap of the clock pauses expiry, for people.
     pub expiry_paused_because: Option<String>,
+    /// The number and the error while kept traces cannot be written to blocks, for people.
+    pub paging_fails_because: Option<String>,
     /// The oldest release that starts on the node's directory, such as `0.2`.
     pub oldest_release: String,
     /// The settings that have limited the node in the last minutes.

@@ -7,13 +7,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::limits::MAX_TRACE_BYTES;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::VerdictRecord;
 
 use super::entry::{Entry, Kept, Phase};
 use super::state::ShardState;
 use crate::continued::Check;
-use crate::limits::ASSUMED_SPAN_BYTES;
+use crate::limits::{ASSUMED_SPAN_BYTES, LEAST_PAGING_BYTES};
 
 pub(crate) use hours::{ReceiptTime, ReceiptTimes};
 pub(crate) use marks::PagingMarks;
@@ -40,7 +41,7 @@ pub struct KeptTrace {
     pub has_earlier: bool,
     /// No lookup has told whether there are such spans: none was needed, or the page could not wait for it.
     pub is_unchecked: bool,
-    /// Later records of the trace wait for the block of another hour.
+    /// Later records of the trace wait for another fragment.
     pub has_rest: bool,
 }
 
@@ -72,6 +73,8 @@ pub struct PagingScope {
     pub all: bool,
     /// Include traces of shards that another node leads. Normally that node ships their pages.
     pub followed: bool,
+    /// The oldest traces are selected until their load reaches these bytes.
+    pub bytes: u64,
 }
 
 /// Kept traces that are ready for a page.
@@ -97,47 +100,68 @@ impl PagingBacklog {
     }
 }
 
+/// A kept trace that can be written to a page.
+struct Pageable {
+    slot: u32,
+    last_at: UnixNanos,
+    /// The bytes that it takes in a job.
+    load: u64,
+}
+
 impl ShardState {
-    /// Lists kept traces that can be written to a page, oldest first: the time at which the last span arrived, and the
-    /// bytes of the spans. Lists traces until they have `bytes` of spans, but at least one. The flag is true if there
-    /// are more.
+    /// Lists the kept traces of a scope, oldest first: the time at which the last span arrived, and the load on a job in bytes.
+    /// The flag is true if there are more.
     #[must_use]
-    pub fn kept_backlog(&self, bytes: u64, scope: PagingScope) -> (Vec<(UnixNanos, u64)>, bool) {
-        let mut waiting = BinaryHeap::from_iter(self.paging_marks.kept(!scope.all).map(Reverse));
-        let (mut backlog, mut listed) = (Vec::new(), 0);
-        while let Some(Reverse((last_at, slot))) = waiting.pop() {
-            let Some(entry) = self.pageable(slot, scope) else {
-                continue;
-            };
-            if listed >= bytes {
-                return (backlog, true);
-            }
-            let own = paging_bytes(entry).max(1);
-            backlog.push((last_at, own));
-            listed += own;
-        }
-        (backlog, false)
+    pub fn kept_backlog(&self, scope: PagingScope) -> (Vec<(UnixNanos, u64)>, bool) {
+        let (oldest, has_more) = self.oldest_kept(UnixNanos(u64::MAX), scope);
+        (
+            oldest
+                .iter()
+                .map(|kept| (kept.last_at, kept.load))
+                .collect(),
+            has_more,
+        )
     }
 
-    /// Hands over the kept traces whose last span arrived by `until`. They stay searchable until [`Self::paged`].
+    /// Hands over the kept traces of a scope whose last span arrived by `until`. They stay searchable until [`Self::paged`].
     pub fn collect_kept(
         &mut self,
         until: UnixNanos,
         scope: PagingScope,
         policy_name: &dyn Fn(&VerdictRecord) -> std::sync::Arc<str>,
     ) -> Vec<KeptTrace> {
+        let (oldest, _) = self.oldest_kept(until, scope);
+        let slots = oldest.iter().map(|kept| kept.slot);
+        slots
+            .filter_map(|slot| self.take_kept(slot, self.applied, policy_name))
+            .collect()
+    }
+
+    /// The flag is true if the bytes of the scope leave some out.
+    fn oldest_kept(&self, until: UnixNanos, scope: PagingScope) -> (Vec<Pageable>, bool) {
         let due = self
             .paging_marks
             .kept(!scope.all)
             .filter(|(last_at, _)| *last_at <= until);
-        let ready = Vec::from_iter(
-            due.map(|(_, slot)| slot)
-                .filter(|slot| self.pageable(*slot, scope).is_some()),
-        );
-        let taken = ready.into_iter();
-        taken
-            .filter_map(|slot| self.take_kept(slot, self.applied, policy_name))
-            .collect()
+        let mut waiting = BinaryHeap::from_iter(due.map(Reverse));
+        let (mut oldest, mut listed) = (Vec::new(), 0);
+        while let Some(Reverse((last_at, slot))) = waiting.pop() {
+            let Some(entry) = self.pageable(slot, scope) else {
+                continue;
+            };
+            if listed >= scope.bytes && !oldest.is_empty() {
+                return (oldest, true);
+            }
+            // A job writes one fragment of a large trace.
+            let load = paging_bytes(entry).clamp(LEAST_PAGING_BYTES, MAX_TRACE_BYTES);
+            oldest.push(Pageable {
+                slot,
+                last_at,
+                load,
+            });
+            listed += load;
+        }
+        (oldest, false)
     }
 
     /// Hands over a kept trace, as a fragment that contains the records up to `fragment`, or those of the first hour.
@@ -202,7 +226,7 @@ impl ShardState {
             entry.references.retain(|lsn| *lsn > paged.fragment);
             entry.partial = true;
             if let Phase::Kept(kept) = &mut entry.phase {
-                (kept.paging, kept.ready) = (false, false);
+                kept.paging = false;
                 kept.stored = true;
             }
             self.paging_marks.set(slot, Some(entry));

@@ -52,12 +52,14 @@ pub enum SpansFrom {
     },
 }
 
-/// Writes pages to their block, and publishes their summaries to search.
+/// Writes pages to their block, and publishes their summaries to search. It refuses pages whose fragments are not those of the
+/// summaries.
 pub fn commit_pages(
     shared: &Shared,
     mut write: BlockWrite,
     from: &SpansFrom,
 ) -> Result<(), WriteError> {
+    write.check()?;
     // The pager, the copier and the comparer all write. The lock makes them publish summaries in the order of their
     // sequence numbers.
     let _writer = shared.storage.lock_blocks();
@@ -232,7 +234,7 @@ fn fragments_of_copies(
 }
 
 /// The number of a trace's spans in a write.
-fn rows_of(write: &BlockWrite, trace: (ShardId, TraceId)) -> u32 {
+pub(super) fn rows_of(write: &BlockWrite, trace: (ShardId, TraceId)) -> u32 {
     let fragments = write.pages.iter().flat_map(|page| page.fragments_of(trace));
     fragments.map(|fragment| fragment.rows).sum()
 }

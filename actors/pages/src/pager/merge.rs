@@ -20,7 +20,9 @@ use spandrel_storage::block::{BlockWrite, ContinuedTrace, FragmentLocation};
 use spandrel_storage::page::PageReader;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::commit::rows_of;
 use crate::error::WriteError;
+use crate::limits::MAX_RECOUNTED_SPANS;
 
 type TraceKey = (ShardId, TraceId);
 
@@ -74,7 +76,8 @@ impl Split {
             newest(&self.others)?.filter(|summary| u64::from(summary.span_count) == rows)
         {
             // A copy may repeat as many spans as its summary counts beyond the stored ones.
-            let has_copies = self.others.iter().any(|one| one.fragment.is_copied());
+            let has_copies = self.others.iter().any(|one| one.fragment.is_copied())
+                && rows <= MAX_RECOUNTED_SPANS;
             let is_new = self.is_compared && self.own.len() == 1 && !has_copies;
             return Ok((vec![whole], self.own.is_empty() || is_new));
         }
@@ -104,14 +107,32 @@ pub(super) fn merge_summaries(
         .iter()
         .map(|trace| trace.stored(shared))
         .collect::<Result<_, _>>()?;
-    let unclear = traces
+    let (mut counts, mut unclear) = (BTreeMap::new(), Vec::new());
+    for (trace, (stored, _)) in traces
         .iter()
         .zip(&stored)
-        .filter(|(_, (_, is_distinct))| !is_distinct);
-    let (counts, mut merged) = (
-        count_spans(shared, write, unclear.map(|(trace, _)| trace))?,
-        Merged::default(),
-    );
+        .filter(|(_, (_, is_distinct))| !is_distinct)
+    {
+        let own = trace.own.iter().filter_map(|&at| write.summaries.get(at));
+        let covered = stored
+            .iter()
+            .chain(own)
+            .map(|version| version.span_count)
+            .max();
+        let rows = trace
+            .others
+            .iter()
+            .map(|other| other.rows)
+            .fold(rows_of(write, trace.key), u32::saturating_add);
+        // A copy comes in parts, and each summary in it covers the parts before.
+        if Some(rows) <= covered || u64::from(rows) > MAX_RECOUNTED_SPANS {
+            counts.insert(trace.key, (rows, 0));
+        } else {
+            unclear.push(trace);
+        }
+    }
+    counts.extend(count_spans(shared, write, unclear.into_iter())?);
+    let mut merged = Merged::default();
     // An archive of this hour may have only the earlier spans.
     let is_archived = write.bucket.0 < shared.cold.begun_before.load(Ordering::Relaxed)
         || shared.cold.catalogue.hours().contains_key(&write.bucket);

@@ -1,4 +1,5 @@
-//! The pager writes kept traces to pages of block files. A job reads each frame of the journal once.
+//! The pager writes kept traces to pages of block files. A job reads each frame of the journal once, and writes one
+//! fragment of each of its traces. Traces that fail are set aside for [`PAGING_RETRY_MS`], so that they hold up no others.
 //!
 //! The primary of a shard builds pages when enough span bytes or [`PAGE_MAX_RECORDS`] records wait, or when a trace has
 //! waited long enough. It commits them and ships them to its in-sync followers. A follower stores a page only if it has
@@ -12,7 +13,6 @@
 //! the shipments of the previous one. As records, pages would be written twice on every replica. All traces on a page
 //! must have the same followers, so with many nodes pages are smaller until their bucket is sealed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ use spandrel_assembler::{KeptTrace, PagedTrace, PagingScope};
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
-use spandrel_runtime::{AssemblerMessage, Gauges, Shared, Site, Stage};
+use spandrel_runtime::{AssemblerMessage, Gauges, PagingFailure, Shared, Site, Stage};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 pub use self::commit::{Compared, SpansFrom, commit_pages};
 pub(crate) use self::receive::PageReceiver;
@@ -30,9 +31,9 @@ pub(crate) use self::released::merge_released;
 #[cfg(any(test, feature = "testing"))]
 pub use self::shipment_oracle::check_any;
 pub(crate) use self::shipper::{Shipper, ShipperArguments, ShipperMessage};
-use self::write::{Buffers, write_pages};
+use self::write::{Buffers, Job, TracesByShard, write_pages};
 use crate::error::WriteError;
-use crate::limits::{PAGE_MAX_RECORDS, PAGING_SHARE_256, SHIPMENT_GRACE_MS};
+use crate::limits::{PAGE_MAX_RECORDS, PAGING_RETRY_MS, PAGING_SHARE_256, SHIPMENT_GRACE_MS};
 
 mod commit;
 mod gather;
@@ -58,7 +59,7 @@ const PAGER_TICK_MS: u64 = 250;
 pub(crate) enum PagerMessage {
     Tick,
     /// Write all kept traces to pages, then reply.
-    Flush(oneshot::Sender<Result<(), WriteError>>),
+    Flush(oneshot::Sender<Result<(), Arc<WriteError>>>),
 }
 
 impl ractor::Message for PagerMessage {}
@@ -82,6 +83,15 @@ pub(crate) struct PagerState {
     cluster: watch::Receiver<Arc<ClusterState>>,
     shipper: ActorRef<ShipperMessage>,
     buffers: Buffers,
+    failed: Option<Failed>,
+}
+
+/// Traces that could not be written. Their shards count them as being written, and so hand them to no job.
+struct Failed {
+    traces: TracesByShard,
+    /// The last error.
+    error: Arc<WriteError>,
+    retry_at: Instant,
 }
 
 impl Actor for Pager {
@@ -102,6 +112,7 @@ impl Actor for Pager {
             cluster: arguments.cluster,
             shipper: arguments.shipper,
             buffers: Buffers::default(),
+            failed: None,
         })
     }
 
@@ -113,35 +124,43 @@ impl Actor for Pager {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             PagerMessage::Tick => {
-                if let Err(error) = state.run_due().await {
-                    tracing::error!(
-                        %error,
-                        "writing pages failed, their traces stay in the journal"
-                    );
-                }
+                state.run_due().await;
                 myself.send_after(Duration::from_millis(PAGER_TICK_MS), || PagerMessage::Tick);
             }
             PagerMessage::Flush(reply) => {
-                let everything = PagingScope {
-                    all: true,
-                    followed: true,
-                };
-                let _ = reply.send(state.run_while_full(everything).await);
+                state.release_failed();
+                state.run_while_full(state.everything()).await;
+                let error = state
+                    .failed
+                    .as_ref()
+                    .map(|failed| Arc::clone(&failed.error));
+                let _ = reply.send(error.map_or(Ok(()), Err));
             }
         }
+        state.report_failure();
         Ok(())
     }
 }
 
 impl PagerState {
-    /// Maximum span bytes of one job.
+    /// The bytes of spans that a job plans to write.
     fn budget(&self) -> u64 {
-        self.shared.pool.capacity() * PAGING_SHARE_256 / 256
+        let share = self.shared.pool.capacity() * PAGING_SHARE_256 / 256;
+        share.min(self.shared.env.page_sizes.job_bytes as u64)
+    }
+
+    /// All kept traces. Shards have about the same load, so each lists only a part of a job.
+    fn everything(&self) -> PagingScope {
+        PagingScope {
+            all: true,
+            followed: true,
+            bytes: 4 * self.budget() / self.shards.len().max(1) as u64,
+        }
     }
 
     /// Writes the pages that are due. For followed shards, the primary finds its pages due at about the same time, so
     /// this node waits longer and builds only pages that do not arrive.
-    async fn run_due(&mut self) -> Result<(), WriteError> {
+    async fn run_due(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (gauges, pressure) = (&shared.gauges, shared.pressure.level());
         let (led, followed) = (&gauges.led, &gauges.followed);
@@ -155,13 +174,22 @@ impl PagerState {
             // If only followers are under pressure, this node builds just the pages that they wait for: those of its
             // own shards.
             followed: is_pressed && shared.pressure.own() >= 1,
+            ..self.everything()
         };
-        let is_due = led.bytes() >= self.budget()
+        let is_retried = self
+            .failed
+            .as_ref()
+            .is_some_and(|failed| failed.retry_at <= Instant::now());
+        if is_retried {
+            self.release_failed();
+        }
+        let is_due = is_retried
+            || led.bytes() >= self.budget()
             || led.most_records() >= PAGE_MAX_RECORDS
             || waited(led.oldest()) >= max_age
             || shared.env.buggify.triggers(Site::PagedNow);
         if is_due || is_pressed {
-            self.run_while_full(scope).await?;
+            self.run_while_full(scope).await;
         }
         let is_overdue = followed.bytes() >= MAX_FOLLOWED_BUDGETS * self.budget()
             || followed.most_records() >= MAX_FOLLOWED_RECORDS
@@ -178,9 +206,8 @@ impl PagerState {
                 records,
                 "pages of primaries did not arrive, building them"
             );
-            self.run(self.budget(), scope).await?;
+            self.run(scope).await;
         }
-        Ok(())
     }
 
     /// The in-sync followers of each shard, if this node is its primary.
@@ -198,15 +225,14 @@ impl PagerState {
     }
 
     /// Runs jobs until nothing waits. Pauses between them would limit the rate at which a node can keep traces.
-    async fn run_while_full(&mut self, scope: PagingScope) -> Result<(), WriteError> {
-        while self.run(self.budget(), scope).await? {}
-        Ok(())
+    async fn run_while_full(&mut self, scope: PagingScope) {
+        while self.run(scope).await {}
     }
 
-    /// Writes the oldest ready traces to pages, with about `budget` bytes of spans. Returns true if more wait.
-    async fn run(&mut self, budget: u64, scope: PagingScope) -> Result<bool, WriteError> {
-        let Some((until, more)) = self.cutoff(budget, scope).await else {
-            return Ok(false);
+    /// Writes the oldest ready traces to pages, with about [`Self::budget`] bytes of spans. Returns true if more wait.
+    async fn run(&mut self, scope: PagingScope) -> bool {
+        let Some((until, more)) = self.cutoff(scope).await else {
+            return false;
         };
         let mut kept: Vec<(ShardId, KeptTrace)> = Vec::new();
         for (shard, taken) in self
@@ -216,47 +242,100 @@ impl PagerState {
             kept.extend(taken.into_iter().map(|trace| (shard, trace)));
         }
         if kept.is_empty() {
-            return Ok(false);
+            return false;
         }
-        let more = more || kept.iter().any(|(_, trace)| trace.has_rest);
-        let mut keys: BTreeMap<ShardId, Vec<PagedTrace>> = BTreeMap::new();
-        for (shard, trace) in &kept {
-            keys.entry(*shard).or_default().push(trace.paged());
-        }
+        let sizes = self.shared.env.page_sizes;
+        let job = Job {
+            kept,
+            followers: self.followers(),
+            // The last trace of a job may begin just below its budget.
+            most_bytes: usize::try_from(self.budget()).unwrap_or(sizes.job_bytes)
+                + sizes.fragment.bytes,
+        };
         let shared = Arc::clone(&self.shared);
         let mut buffers = std::mem::take(&mut self.buffers);
-        let followers = self.followers();
         let state = self.cluster.borrow().clone();
-        let job = move || {
-            let result = write_pages(&shared, &mut buffers, kept, &followers);
+        let write = move || {
+            let outcome = write_pages(&shared, &mut buffers, job);
             buffers.values.publish(&shared, &state);
-            (result, buffers)
+            (outcome, buffers)
         };
-        let (result, buffers) = self.shared.block(Stage::Page, job).await;
+        let (outcome, buffers) = self.shared.block(Stage::Page, write).await;
         self.buffers = buffers;
-        for (shard, keys) in keys {
-            let message = match &result {
-                Ok(_) => AssemblerMessage::Paged(keys),
-                Err(_) => AssemblerMessage::PagingFailed(keys),
-            };
-            let _ = self.shards[usize::from(shard.0)].cast(message);
+        self.notify_shards(outcome.written, AssemblerMessage::Paged);
+        self.notify_shards(outcome.postponed, AssemblerMessage::PagingFailed);
+        if let Some(error) = outcome.error {
+            self.set_aside(outcome.failed, error);
         }
-        let _ = self.shipper.cast(ShipperMessage::Ship(result?));
-        Ok(more)
+        let _ = self.shipper.cast(ShipperMessage::Ship(outcome.shipments));
+        more || outcome.has_rest
     }
 
-    /// Finds the time up to which the waiting traces have about `budget` bytes of spans. All shards use the same time,
+    fn notify_shards(
+        &self,
+        traces: TracesByShard,
+        message: fn(Vec<PagedTrace>) -> AssemblerMessage,
+    ) {
+        for (shard, traces) in traces {
+            let _ = self.shards[usize::from(shard.0)].cast(message(traces));
+        }
+    }
+
+    fn set_aside(&mut self, mut traces: TracesByShard, error: Arc<WriteError>) {
+        for (shard, earlier) in self
+            .failed
+            .take()
+            .into_iter()
+            .flat_map(|failed| failed.traces)
+        {
+            traces.entry(shard).or_default().extend(earlier);
+        }
+        let retry_at = Instant::now() + Duration::from_millis(PAGING_RETRY_MS);
+        self.failed = Some(Failed {
+            traces,
+            error,
+            retry_at,
+        });
+    }
+
+    /// Lets the next jobs take the traces that have failed.
+    fn release_failed(&mut self) {
+        if let Some(failed) = self.failed.take() {
+            self.notify_shards(failed.traces, AssemblerMessage::PagingFailed);
+        }
+    }
+
+    /// Updates the status, and logs a new error.
+    fn report_failure(&self) {
+        let failure = self.failed.as_ref().map(|failed| PagingFailure {
+            traces: failed.traces.values().map(Vec::len).sum(),
+            reason: failed.error.to_string(),
+        });
+        let mut shown = self.shared.gauges.paging_failure.lock();
+        if let Some(PagingFailure { traces, reason }) = &failure
+            && shown.as_ref().is_none_or(|shown| shown.reason != *reason)
+        {
+            tracing::error!(
+                error = reason,
+                traces,
+                "writing pages failed, their traces stay in the journal"
+            );
+        }
+        *shown = failure;
+    }
+
+    /// Finds the time up to which the waiting traces fill a job. All shards use the same time,
     /// so a job reads consecutive frames, and the next job needs few of them again. The flag is true if more traces
     /// wait.
-    async fn cutoff(&self, budget: u64, scope: PagingScope) -> Option<(UnixNanos, bool)> {
-        // Shards have about the same load. If one lists only some of its traces, the job ends there.
-        let share = 4 * budget / self.shards.len().max(1) as u64;
+    async fn cutoff(&self, scope: PagingScope) -> Option<(UnixNanos, bool)> {
+        let budget = self.budget();
         let mut waiting: Vec<(UnixNanos, u64)> = Vec::new();
         let (mut until, mut unlisted) = (UnixNanos(u64::MAX), false);
         for (_, (backlog, more)) in self
-            .query_shards(|reply| AssemblerMessage::KeptBacklog(share, scope, reply))
+            .query_shards(|reply| AssemblerMessage::KeptBacklog(scope, reply))
             .await
         {
+            // If a shard lists only some of its traces, the job ends there.
             if let (Some((last, _)), true) = (backlog.last(), more) {
                 until = until.min(*last);
                 unlisted = true;

@@ -35,31 +35,48 @@ pub(super) fn remove_stored_spans(
     gathered: &mut [TraceWithSpans],
 ) -> Result<(), BlockError> {
     let (mut traces, blocks) = (locate(shared, arena, gathered)?, &shared.storage.blocks);
-    let all = |traces: &[Stored<'_>]| Vec::from_iter(traces.iter().flat_map(|it| it.1.clone()));
+    // Each stored fragment, and the index of its trace. Their spans pass by, so a large stored trace takes no memory.
+    let (owners, stored): (Vec<usize>, Vec<FragmentLocation>) = (traces.iter_mut().enumerate())
+        .flat_map(|(owner, (_, stored))| stored.drain(..).map(move |fragment| (owner, fragment)))
+        .unzip();
 
-    let mut ids = blocks.span_ids(&all(&traces))?.into_iter();
-    traces.retain(|(one, fragments)| {
-        let (stored, is_whole) = union(fragments, &mut ids);
-        let spans = arena.iter(&one.spans);
-        let mut ids = spans.filter_map(|(_, span)| RawSpan::read(span).span_id.try_into().ok());
-        !is_whole || ids.any(|id| stored.contains(&SpanId(id)))
-    });
+    let own_ids = Vec::from_iter(traces.iter().map(|(trace, _)| span_ids(arena, trace)));
+    let mut is_disjoint = vec![false; stored.len()];
+    blocks.visit_span_ids(&stored, &mut |at, ids| {
+        is_disjoint[at] = !ids.iter().any(|id| own_ids[owners[at]].contains(id));
+    })?;
+    let suspects = owners.into_iter().zip(stored).zip(is_disjoint);
+    let (owners, stored): (Vec<_>, Vec<_>) = suspects
+        .filter_map(|(suspect, is_disjoint)| (!is_disjoint).then_some(suspect))
+        .unzip();
 
-    let mut hashes = blocks.span_hashes(&all(&traces))?.into_iter();
-    for (one, fragments) in traces {
-        let (stored, is_whole) = union(&fragments, &mut hashes);
+    let mut repeated = vec![HashSet::<u64, FixedState>::default(); traces.len()];
+    let mut is_read = vec![false; stored.len()];
+    blocks.visit_span_hashes(&stored, &mut |at, hashes| {
+        let (trace, _) = &traces[owners[at]];
+        repeated[owners[at]].extend(hashes.into_iter().filter(|hash| trace.has_hash(*hash)));
+        is_read[at] = true;
+    })?;
+    for (owner, is_read) in owners.into_iter().zip(is_read) {
         // A damaged fragment may have the same spans, so the commit must not add up the summaries.
-        one.compared.take_if(|_| !is_whole);
-        arena.retain(&mut one.spans, |span| {
-            let hash = xxh3_64(span);
-            let is_new = !stored.contains(&hash);
-            if !is_new {
-                (one.hash_sum, one.kept.summary) = (one.hash_sum.wrapping_sub(hash), None);
-            }
-            is_new
-        });
+        traces[owner].0.compared.take_if(|_| !is_read);
+    }
+    for ((trace, _), repeated) in traces
+        .into_iter()
+        .zip(repeated)
+        .filter(|(_, repeated)| !repeated.is_empty())
+    {
+        arena.retain(&mut trace.spans, |span| !repeated.contains(&xxh3_64(span)));
+        trace.kept.summary = None;
     }
     Ok(())
+}
+
+fn span_ids(arena: &SpanArena, trace: &TraceWithSpans) -> HashSet<SpanId, FixedState> {
+    let spans = arena.iter(&trace.spans);
+    spans
+        .filter_map(|(_, span)| RawSpan::read(span).span_id.try_into().ok().map(SpanId))
+        .collect()
 }
 
 /// The traces that need a comparison. Notes in each trace what it is compared with.
@@ -87,23 +104,11 @@ fn locate<'a>(
         };
         let (blocks, starts) = (&shared.storage.blocks, first..=last);
         let found = blocks.fragments_of_all(Bucket(0), &kept.tenant, &[key], &starts);
-        let stored = ignore_damage(kept.trace_id, found)?.concat();
+        let mut stored = ignore_damage(kept.trace_id, found)?.concat();
         let fragments = stored.iter().map(|it| (it.bucket, it.fragment)).collect();
+        blocks.retain_with_starts(&mut stored, &starts);
         one.compared = Some(Compared { starts, fragments });
         traces.extend((!stored.is_empty()).then_some((one, stored)));
     }
     Ok(traces)
-}
-
-/// Takes what was read of the spans of each fragment. Returns all of it, and whether damage has left no span out.
-fn union<T: Eq + std::hash::Hash>(
-    fragments: &[FragmentLocation],
-    read: &mut impl Iterator<Item = Vec<T>>,
-) -> (HashSet<T, FixedState>, bool) {
-    let (mut all, mut is_whole) = (HashSet::default(), true);
-    for (fragment, of_spans) in fragments.iter().zip(read) {
-        is_whole &= of_spans.len() == fragment.rows as usize;
-        all.extend(of_spans);
-    }
-    (all, is_whole)
 }

@@ -3,175 +3,237 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use spandrel_assembler::{KeptTrace, ShippedTrace};
-use spandrel_model::ids::{NodeId, ShardId, TraceId};
+use spandrel_assembler::{KeptTrace, PagedTrace};
+use spandrel_model::ids::{NodeId, ShardId};
 use spandrel_model::summary::TraceSummary;
-use spandrel_runtime::{Shared, SpanArena, single_trace_state};
-use spandrel_storage::block::BlockWrite;
-use spandrel_storage::page::{Cardinality, EncodedPage, FragmentHead, PageBuilder, PageSpan};
+use spandrel_runtime::{Shared, Site, SpanArena, single_trace_state};
+use spandrel_storage::block::{BlockWriteBuilder, PageMemory};
+use spandrel_storage::page::{Cardinality, PageSpan};
 
 use super::commit::{SpansFrom, commit_pages};
 use super::gather::{TraceWithSpans, gather, scan};
 use super::shipment::{Shipment, pack};
+use super::stored_spans::remove_stored_spans;
 use super::value_counts::ValueCounts;
 use crate::error::WriteError;
-use crate::limits::PAGE_SPANS;
 
 /// Memory that is reused by the next job. Allocating it again would cost a sixth of the time of a job in page faults
 /// (measured).
 #[derive(Default)]
 pub(super) struct Buffers {
     arena: SpanArena,
-    builder: PageBuilder,
+    page: PageMemory,
     frame: Vec<u8>,
     pub(super) values: ValueCounts,
 }
 
-/// A trace of a job, and the followers that get its page.
-type ShippedTo = (TraceWithSpans, Arc<[NodeId]>);
-
-/// Writes the traces to pages, and returns the shipments. `followers`, by shard, get the pages with complete traces.
-pub(super) fn write_pages(
-    shared: &Shared,
-    buffers: &mut Buffers,
-    kept: Vec<(ShardId, KeptTrace)>,
-    followers: &[Arc<[NodeId]>],
-) -> Result<Vec<Shipment>, WriteError> {
-    let Buffers {
-        arena,
-        builder,
-        frame,
-        values,
-    } = buffers;
-    arena.clear();
-    let cardinality = values.of_this_hour(shared);
-    let no_followers: Arc<[NodeId]> = Arc::default();
-    let traces = gather(shared, arena, frame, kept)?.into_iter();
-    let mut traces: Vec<ShippedTo> = traces
-        .map(|one| {
-            let followers = followers.get(usize::from(one.shard.0));
-            // Late spans are merged with the fragments that each node has of the trace. And if spans were lost to a
-            // damaged journal, the followers still have them.
-            let summary = one.kept.summary.as_ref().filter(|_| !one.kept.stored);
-            let counted = summary.map(|summary| summary.span_count as usize);
-            let followers = followers.filter(|_| counted == Some(one.spans.len()));
-            let followers = Arc::clone(followers.unwrap_or(&no_followers));
-            (one, followers)
-        })
-        .collect();
-    // Each page covers a part of the job's time: a search for the newest traces then reads few of them.
-    traces.sort_by(|(a, to_a), (b, to_b)| {
-        let place = |one: &TraceWithSpans| (one.kept.record.start, one.shard, one.kept.trace_id);
-        (&a.kept.tenant, a.kept.bucket, to_a, place(a)).cmp(&(
-            &b.kept.tenant,
-            b.kept.bucket,
-            to_b,
-            place(b),
-        ))
-    });
-    let same_pages = |(a, to_a): &ShippedTo, (b, to_b): &ShippedTo| {
-        (&a.kept.tenant, a.kept.bucket, to_a) == (&b.kept.tenant, b.kept.bucket, to_b)
-    };
-    let mut shipments = Vec::new();
-    for group in traces.chunk_by_mut(same_pages) {
-        shipments.extend(write_group(shared, arena, builder, cardinality, group)?);
-    }
-    Ok(shipments)
+/// The traces of a job, and where their pages go.
+pub(super) struct Job {
+    pub(super) kept: Vec<(ShardId, KeptTrace)>,
+    /// By shard, the nodes that get the pages with whole traces.
+    pub(super) followers: Vec<Arc<[NodeId]>>,
+    /// The job reads no further frame once it holds so many bytes.
+    pub(super) most_bytes: usize,
 }
 
-/// Writes the pages for traces of one tenant and bucket that go to the same followers.
-fn write_group(
-    shared: &Shared,
-    arena: &SpanArena,
-    builder: &mut PageBuilder,
-    cardinality: &mut Cardinality,
-    group: &mut [ShippedTo],
-) -> Result<Vec<Shipment>, WriteError> {
-    let Some((first, followers)) = group.first() else {
-        return Ok(Vec::new());
-    };
-    let (tenant, bucket) = (first.kept.tenant.clone(), first.kept.bucket);
-    let followers = Arc::clone(followers);
-    let mut described: BTreeMap<(ShardId, TraceId), ShippedTrace> = BTreeMap::new();
-    let mut pages: Vec<EncodedPage> = Vec::new();
-    let mut summaries: Vec<TraceSummary> = Vec::with_capacity(group.len());
-    let (mut compared, mut continuing) = (BTreeMap::new(), BTreeSet::new());
-    for (one, _) in group {
-        if one.spans.is_empty() {
-            continue;
-        }
-        let head = FragmentHead {
-            shard: one.shard,
-            trace_id: one.kept.trace_id,
-            fragment: one.kept.fragment,
-            received_at: one.kept.record.decided_at,
-        };
-        let (node, trace, stored) = (shared.node.0, &head.trace_id, one.kept.stored);
-        let (fragment, references) = (head.fragment.0, &one.kept.references);
-        tracing::trace!(node, %trace, fragment, ?references, stored, "writing a fragment");
-        let spans = arena.iter(&one.spans);
-        let spans: Vec<PageSpan<'_>> = spans
-            .map(|(context, span)| PageSpan { context, span })
-            .collect();
-        builder.push(head, &spans)?;
-        if !followers.is_empty() {
-            described.insert((one.shard, one.kept.trace_id), one.shipped());
-        }
-        summaries.extend(summarise(shared, arena, one)?);
-        compared.extend(one.compared.clone().map(|it| (head.trace_id, it)));
-        // A late keep lacks the spans in the journal of a node that is down.
-        let lacks_spans = one.spans.len() < one.kept.record.span_count as usize;
-        continuing.extend((one.kept.has_earlier || lacks_spans).then_some(head.trace_id));
-        if builder.span_count() as usize >= PAGE_SPANS {
-            pages.extend(builder.finish_counted(&tenant, cardinality)?);
-        }
-    }
-    pages.extend(builder.finish_counted(&tenant, cardinality)?);
-    if pages.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut write = BlockWrite {
-        bucket,
-        tenant,
-        pages,
-        summaries: Vec::new(),
-    };
-    let shipments = if followers.is_empty() {
-        Vec::new()
-    } else {
-        pack(&write, &described, &followers, &shared.pool)?
-    };
-    write.summaries = summaries;
-    commit_pages(
+/// Traces by their shards.
+pub(super) type TracesByShard = BTreeMap<ShardId, Vec<PagedTrace>>;
+
+/// What has become of the traces of a job. Each trace is in one of the three lists.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) written: TracesByShard,
+    /// The job was full before their first spans.
+    pub(super) postponed: TracesByShard,
+    pub(super) failed: TracesByShard,
+    /// The last error.
+    pub(super) error: Option<Arc<WriteError>>,
+    /// Some traces have spans for another job.
+    pub(super) has_rest: bool,
+    pub(super) shipments: Vec<Shipment>,
+}
+
+/// Writes a fragment of each trace. A failure holds up only the traces that it concerns: at most those of one tenant and hour.
+pub(super) fn write_pages(shared: &Shared, buffers: &mut Buffers, job: Job) -> Outcome {
+    let arena = (&mut buffers.arena, job.most_bytes);
+    let traces = gather(shared, arena, &mut buffers.frame, job.kept);
+    let mut writer = Writer {
         shared,
-        write,
-        &SpansFrom::Journal {
-            compared,
-            continuing,
-        },
-    )?;
-    Ok(shipments)
+        arena: &buffers.arena,
+        page: &mut buffers.page,
+        cardinality: buffers.values.of_this_hour(shared),
+        followers: &job.followers,
+        outcome: Outcome::default(),
+    };
+    let mut blocks = BTreeMap::<_, Vec<_>>::new();
+    for trace in traces {
+        if trace.failure.is_some() || trace.is_postponed() {
+            writer.outcome.note(&trace);
+        } else {
+            blocks
+                .entry((trace.kept.tenant.clone(), trace.kept.bucket))
+                .or_default()
+                .push(trace);
+        }
+    }
+    for mut traces in blocks.into_values() {
+        writer.write_block(&mut traces);
+        traces.iter().for_each(|trace| writer.outcome.note(trace));
+    }
+    writer.outcome
+}
+
+impl Outcome {
+    fn note(&mut self, trace: &TraceWithSpans) {
+        let list = match &trace.failure {
+            Some(error) => {
+                self.error = Some(Arc::clone(error));
+                &mut self.failed
+            }
+            None if trace.is_postponed() => &mut self.postponed,
+            None => &mut self.written,
+        };
+        list.entry(trace.shard)
+            .or_default()
+            .push(trace.kept.paged());
+        self.has_rest |= trace.kept.has_rest;
+    }
+}
+
+struct Writer<'a> {
+    shared: &'a Shared,
+    arena: &'a SpanArena,
+    page: &'a mut PageMemory,
+    cardinality: &'a mut Cardinality,
+    followers: &'a [Arc<[NodeId]>],
+    outcome: Outcome,
+}
+
+impl Writer<'_> {
+    /// Writes traces of one tenant and bucket, and sets the failure of those that were not written.
+    fn write_block(&mut self, traces: &mut [TraceWithSpans]) {
+        if let Err(error) = remove_stored_spans(self.shared, self.arena, traces) {
+            return fail(traces, error.into());
+        }
+        let followers = self.followers;
+        // Each page covers a part of the job's time: a search for the newest traces then reads few of them.
+        traces.sort_by_cached_key(|trace| {
+            let kept = &trace.kept;
+            (
+                followers_of(trace, followers),
+                kept.record.start,
+                trace.shard,
+                kept.trace_id,
+            )
+        });
+        let have_same_followers = |trace: &TraceWithSpans, next: &TraceWithSpans| {
+            followers_of(trace, followers) == followers_of(next, followers)
+        };
+        for group in traces.chunk_by_mut(have_same_followers) {
+            if let Err(error) = self.write_group(group) {
+                fail(group, error);
+            }
+        }
+    }
+
+    /// Commits the pages for traces of one tenant and bucket that go to the same followers.
+    fn write_group(&mut self, group: &mut [TraceWithSpans]) -> Result<(), WriteError> {
+        let (shared, arena) = (self.shared, self.arena);
+        let Some(first) = group.first() else {
+            return Ok(());
+        };
+        let followers = followers_of(first, self.followers);
+        let block = (first.kept.tenant.clone(), first.kept.bucket);
+        let mut builder = BlockWriteBuilder::new(
+            block,
+            shared.env.page_sizes.page,
+            self.page,
+            self.cardinality,
+        );
+        let (mut described, mut compared, mut continuing) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        for trace in group.iter_mut().filter(|trace| !trace.spans.is_empty()) {
+            let id = trace.kept.trace_id;
+            let Some(summary) = summarise(shared, arena, trace) else {
+                trace.failure = Some(Arc::new(WriteError::Unscannable(id)));
+                continue;
+            };
+            let (node, kept) = (shared.node.0, &trace.kept);
+            tracing::trace!(node, trace = %id, fragment = kept.fragment.0, references = ?kept.references, kept.stored, "writing a fragment");
+            let spans = arena
+                .iter(&trace.spans)
+                .map(|(context, span)| PageSpan { context, span });
+            builder.push(summary, kept.record.decided_at, &Vec::from_iter(spans))?;
+            if followers.is_some() {
+                described.insert((trace.shard, id), trace.shipped());
+            }
+            compared.extend(trace.compared.clone().map(|compared| (id, compared)));
+            // A late keep lacks the spans in the journal of a node that is down.
+            let lacks_spans = trace.spans.len() < kept.record.span_count as usize
+                && (!trace.is_cut || kept.record.follows_drop());
+            continuing.extend((kept.has_earlier || lacks_spans).then_some(id));
+        }
+        if shared.env.buggify.triggers(Site::PagingFails) {
+            return Err(std::io::Error::other("a simulated failure").into());
+        }
+        let write = builder.finish()?;
+        if write.pages.is_empty() {
+            return Ok(());
+        }
+        let shipments = match followers {
+            Some(followers) => pack(&write, &described, followers, &shared.pool)?,
+            None => Vec::new(),
+        };
+        commit_pages(
+            shared,
+            write,
+            &SpansFrom::Journal {
+                compared,
+                continuing,
+            },
+        )?;
+        self.outcome.shipments.extend(shipments);
+        Ok(())
+    }
+}
+
+fn fail(traces: &mut [TraceWithSpans], error: WriteError) {
+    let error = Arc::new(error);
+    for trace in traces {
+        trace.failure = Some(Arc::clone(&error));
+    }
+}
+
+/// The nodes that get the page of a trace. Late spans are merged with the fragments that each node has of the trace. And if
+/// spans were lost to a damaged journal, the followers still have them.
+fn followers_of<'a>(
+    trace: &TraceWithSpans,
+    by_shard: &'a [Arc<[NodeId]>],
+) -> Option<&'a Arc<[NodeId]>> {
+    let summary = trace.kept.summary.as_ref().filter(|_| !trace.kept.stored)?;
+    let followers = by_shard.get(usize::from(trace.shard.0))?;
+    (summary.span_count as usize == trace.spans.len() && !followers.is_empty()).then_some(followers)
 }
 
 /// The summary of a fragment, computed from its spans if the shard has none.
 fn summarise(
     shared: &Shared,
     arena: &SpanArena,
-    one: &mut TraceWithSpans,
-) -> Result<Option<TraceSummary>, WriteError> {
-    if let Some(summary) = one.kept.summary.take() {
-        return Ok(Some(summary));
+    trace: &mut TraceWithSpans,
+) -> Option<TraceSummary> {
+    if let Some(summary) = trace.kept.summary.take() {
+        return Some(summary);
     }
     let settings = shared.settings.load();
-    let Some(batch) = scan(arena, one, &settings) else {
-        return Ok(None);
-    };
-    let state = single_trace_state(shared, &batch, &settings);
-    let record = &one.kept.record;
-    let name = shared.settings.policy_name(record);
-    let Some(mut summary) = state.only_summary(one.kept.fragment, record, name) else {
-        return Ok(None);
-    };
-    summary.bucket = one.kept.bucket;
-    Ok(Some(summary))
+    let state = single_trace_state(shared, &scan(arena, trace, &settings)?, &settings);
+    let kept = &trace.kept;
+    let summary = state.only_summary(
+        kept.fragment,
+        &kept.record,
+        shared.settings.policy_name(&kept.record),
+    )?;
+    Some(TraceSummary {
+        bucket: kept.bucket,
+        ..summary
+    })
 }

@@ -30,10 +30,11 @@ pub enum Site {
     QuestionRefused,
     LifeRenewed,
     RunsEarly,
+    PagingFails,
 }
 
 impl Site {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::SmallFrame,
         Self::SmallForward,
         Self::SpansNotTaken,
@@ -55,6 +56,7 @@ impl Site {
         Self::QuestionRefused,
         Self::LifeRenewed,
         Self::RunsEarly,
+        Self::PagingFails,
     ];
 
     /// A name without spaces, and the behaviour in one sentence.
@@ -105,6 +107,10 @@ impl Site {
             ),
             Self::TrimmedNow => ("trimmed-now", "journal and blocks are trimmed at once"),
             Self::PagedNow => ("paged-now", "pages are written before enough traces wait"),
+            Self::PagingFails => (
+                "paging-fails",
+                "a write of pages fails after some of its traces",
+            ),
             Self::PagesNotShipped => (
                 "pages-not-shipped",
                 "a follower receives no pages and builds them itself",

@@ -8,6 +8,7 @@ pub(crate) mod buggify;
 pub(crate) mod cold_store;
 pub(crate) mod jobs;
 pub(crate) mod memory_store;
+pub(crate) mod page_sizes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use crate::limits::{
 use crate::status::start_phase::StartPhase;
 use buggify::Buggify;
 use cold_store::ColdStores;
+use page_sizes::PageSizes;
 
 pub trait Clock: Send + Sync {
     /// The current time. It may jump in either direction; nothing that must be safe depends on it.
@@ -75,6 +77,7 @@ pub struct Env {
     pub start_phase: Arc<dyn Fn(StartPhase) + Send + Sync>,
     /// Triggers rare behaviour in the simulation.
     pub buggify: Buggify,
+    pub page_sizes: PageSizes,
 }
 
 impl Env {

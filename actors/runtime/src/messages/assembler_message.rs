@@ -111,12 +111,8 @@ pub enum AssemblerMessage {
     ),
     /// The traces whose entries lack earlier spans.
     PartialTraces(TenantId, Depth, oneshot::Sender<PartialTraces>),
-    /// Kept traces that wait for a page, up to this many bytes of spans.
-    KeptBacklog(
-        u64,
-        PagingScope,
-        oneshot::Sender<(Vec<(UnixNanos, u64)>, bool)>,
-    ),
+    /// Lists the oldest kept traces that wait for a page.
+    KeptBacklog(PagingScope, oneshot::Sender<(Vec<(UnixNanos, u64)>, bool)>),
     /// Removes the traces that wait for a page and received their last span before this time.
     CollectKept(UnixNanos, PagingScope, oneshot::Sender<Vec<KeptTrace>>),
     /// Removes the traces of pages that the primary built, if their spans are the same here.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use spandrel_model::ids::{ShardId, UnixNanos};
 
 use super::top_attributes::TopAttributes;
@@ -30,6 +31,16 @@ pub struct Gauges {
     pub saved_byte_seconds: AtomicU64,
     pub refused_bytes: AtomicU64,
     pub top_attributes: TopAttributes,
+    /// Set from a failed write of pages until all its traces are written.
+    pub paging_failure: Mutex<Option<PagingFailure>>,
+}
+
+/// Kept traces that could not be written to a block.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PagingFailure {
+    pub traces: usize,
+    /// The last error.
+    pub reason: String,
 }
 
 /// Kept traces that wait for a page, by shard.
@@ -96,6 +107,7 @@ impl Gauges {
             writer_bytes: AtomicU64::new(0),
             saved_byte_seconds: AtomicU64::new(0),
             refused_bytes: AtomicU64::new(0),
+            paging_failure: Mutex::default(),
             top_attributes: TopAttributes::default(),
         }
     }

@@ -148,7 +148,7 @@ impl SpanArena {
         list.0.retain(|(_, span)| stays(span.of(&self.buffer)));
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.buffer.len()
     }
 

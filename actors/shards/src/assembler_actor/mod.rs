@@ -285,8 +285,8 @@ impl AssemblerState {
                 partial.doubted_at.take_if(|_| self.reaches_all());
                 let _ = reply.send(partial);
             }
-            AssemblerMessage::KeptBacklog(bytes, scope, reply) => {
-                let _ = reply.send(self.state.kept_backlog(bytes, self.pages(scope)));
+            AssemblerMessage::KeptBacklog(scope, reply) => {
+                let _ = reply.send(self.state.kept_backlog(self.pages(scope)));
             }
             AssemblerMessage::CollectKept(until, scope, reply) => {
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
@@ -525,6 +525,7 @@ impl AssemblerState {
         self.known_verdicts = self.shared.storage.known_verdicts();
         self.resume_recalls();
         self.hold_late_keeps();
+        self.state.hold_back(&self.shared.fair_shares.held_back());
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);
         self.page_after_loss(step.now);

@@ -379,6 +379,7 @@ impl Admin for Fake {
             policies: vec!["errors: keep".to_owned()],
             retention_seconds: 604_800,
             expiry_paused_because: None,
+            paging_fails_because: None,
             oldest_release: "0.1".to_owned(),
             bounds: Vec::new(),
         }

@@ -19,6 +19,7 @@ import { followStorage } from "./storage.js";
  * @property {boolean} ready
  * @property {string} notReadyBecause
  * @property {string} [expiryPausedBecause]
+ * @property {string} [pagingFailsBecause]
  * @property {number} pressure
  * @property {number} creditCapacityBytes
  * @property {number} creditUsedBytes
@@ -98,6 +99,10 @@ function ofNode(status) {
     const advice =
       "Its memory is used up, so clients have to retry. Give it more with `--memory`, or add a node.";
     return [{ text: `Node ${status.node} refuses spans.`, advice, isBad: true }];
+  }
+  if (status.pagingFailsBecause) {
+    const text = `Node ${status.node} cannot write some traces to blocks.`;
+    return [{ text, advice: `${status.pagingFailsBecause}.`, isBad: true }];
   }
   if (status.expiryPausedBecause) {
     const text = `Node ${status.node} has paused the deletion of expired traces.`;

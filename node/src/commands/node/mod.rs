@@ -167,6 +167,9 @@ fn render(status: &StatusResponse) -> String {
     if let Some(reason) = &status.expiry_paused_because {
         let _ = writeln!(out, "expiry      PAUSED: {}", escape(reason));
     }
+    if let Some(reason) = &status.paging_fails_because {
+        let _ = writeln!(out, "blocks      FAILING: {}", escape(reason));
+    }
     for bound in &status.bounds {
         let _ = writeln!(out, "BOUND       {}", escape(&bound.to_string()));
     }

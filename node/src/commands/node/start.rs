@@ -210,6 +210,7 @@ fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>) -> Env {
         blocking: BlockingMode::Threads,
         start_phase: Arc::new(drop),
         buggify: Buggify::default(),
+        page_sizes: Default::default(),
         stores: Arc::new(ObjectStores),
         secret: Arc::new(random_bits),
     }
