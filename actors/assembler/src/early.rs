@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::Trigger;
 
@@ -11,6 +11,14 @@ use super::entry::{Entry, Phase};
 use super::state::{Effects, ShardState, Step};
 
 impl ShardState {
+    /// Notes the tenants whose exports wait unread. Their traces are not idle while calls are unanswered, because the node
+    /// itself delays the answers.
+    pub fn hold_back(&mut self, tenants: &[TenantId]) {
+        let numbered = (0..).zip(&self.tenants);
+        let held_back = numbered.filter(|(_, tenant)| tenants.contains(tenant));
+        self.held_back = held_back.map(|(number, _)| number).collect();
+    }
+
     /// Decides open traces early, until about `bytes` of memory will be freed. The tenants that hold the most for their
     /// weight give way until all hold equally much for it.
     ///
@@ -143,12 +151,14 @@ fn fair_share(mut held: Vec<(u64, u64)>, freed: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use spandrel_model::batch::SpanKind;
     use spandrel_model::policy::DEFAULT_POLICY;
     use spandrel_model::tenancy::{OwnLimits, Setting, TenantLimits};
     use spandrel_model::verdict::Verdict;
 
-    use super::super::test_shard::{TestShard, error_span, span};
+    use super::super::test_shard::{ERRORS_ONLY, TestShard, TestSpan, error_span, span};
     use super::*;
+    use crate::limits::MAX_RELEASED_SPANS;
 
     fn limits(tenant: &str, limit: Limit, value: u64) -> TenantLimits {
         let mut own = OwnLimits::default();
@@ -184,6 +194,70 @@ mod tests {
             Verdict::Keep,
             "an error is kept under pressure"
         );
+    }
+
+    /// The oldest traces were decided first although their spans were still on the way, and each of these was then late.
+    #[test]
+    fn under_pressure_complete_traces_are_decided_first() {
+        let of_kind = |kind, id, parent| TestSpan {
+            kind,
+            ..span(id, parent)
+        };
+        let trace = [
+            of_kind(SpanKind::Server, 1, 0),
+            of_kind(SpanKind::Client, 2, 1),
+            of_kind(SpanKind::Server, 3, 2),
+        ];
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        for (number, spans) in (1..).zip([&trace[1..], &trace[..2], &trace[..]]) {
+            shard.now = shard.now.plus(1);
+            shard.send(number, spans);
+        }
+        for _ in 0..3 {
+            shard.step(|state, step, effects| state.free_memory(1, step, effects));
+        }
+        let verdicts = shard.effects.verdicts.iter();
+        let order = Vec::from_iter(verdicts.map(|record| record.trace_id.0[0]));
+        assert_eq!(order, [3, 1, 2]);
+    }
+
+    /// Traces seemed idle while their spans waited at the node's door. Those were late then, which slowed the node further.
+    #[test]
+    fn a_trace_with_an_unanswered_call_waits_while_its_tenant_is_held_back() {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        let call = TestSpan {
+            kind: SpanKind::Client,
+            ..span(2, 1)
+        };
+        shard.send(1, &[span(1, 0), call.clone()]);
+        shard.send(2, &[span(1, 0)]);
+        shard.tenant = "other".parse().unwrap();
+        shard.send(3, &[span(1, 0), call]);
+        for (held_back, decided) in [(vec![TenantId::default()], vec![2, 3]), (vec![], vec![1])] {
+            shard.state.hold_back(&held_back);
+            shard.wait(15);
+            let traces = shard.commit().into_iter().map(|drop| drop.trace_id.0[0]);
+            assert_eq!(Vec::from_iter(traces), decided);
+        }
+    }
+
+    /// Late spans of dropped traces waited to be idle, whatever the pressure, until they had all the credit.
+    #[test]
+    fn under_pressure_the_late_spans_of_a_small_trace_leave_at_once() {
+        let most = u64::from(MAX_RELEASED_SPANS);
+        for (spans, pressure, leaves) in [(most, 2, true), (most + 1, 2, false), (1, 1, false)] {
+            let mut shard = TestShard::new(ERRORS_ONLY);
+            shard.send(1, &Vec::from_iter((1..=spans).map(|id| span(id, id - 1))));
+            shard.wait(15);
+            shard.commit();
+            shard.pressure = pressure;
+            shard.send(1, &[span(spans + 1, 1)]);
+            shard.confirm();
+            let counted =
+                Vec::from_iter(shard.commit().iter().map(|drop| u64::from(drop.span_count)));
+            assert_eq!(counted, Vec::from_iter(leaves.then_some(spans + 1)));
+            assert_eq!(shard.state.traces(), usize::from(!leaves));
+        }
     }
 
     #[test]

@@ -199,9 +199,11 @@ impl LinkerState {
         }
     }
 
-    /// Starts the tasks that are due. They wait while the node is short of memory.
+    /// Starts the tasks that are due. They wait while the node is short of memory or holds exports back: one read costs as
+    /// much as storing hundreds of spans.
     fn run_tasks(&mut self, myself: &ActorRef<LinkerMessage>, now: UnixNanos) {
-        if self.peers.shared.pressure.level() >= 2 {
+        let shared = &self.peers.shared;
+        if shared.pressure.level() >= 2 || !shared.fair_shares.held_back().is_empty() {
             return;
         }
         for (action, most) in [

@@ -365,7 +365,9 @@ impl ShardState {
             let Some(entry) = self.slots[number].as_ref() else {
                 continue;
             };
-            let waited = step.waited(entry.policy_version, entry.opened_at, entry.last_at);
+            let mut waited = step.waited(entry.policy_version, entry.opened_at, entry.last_at);
+            let lacks_answers = entry.unanswered_calls != 0 && entry.has_root && !entry.partial;
+            waited.is_idle &= !(lacks_answers && self.held_back.contains(&entry.tenant));
             let Waited { is_idle, is_old } = waited;
             let slot = u32::try_from(number).unwrap_or(u32::MAX);
             match &entry.phase {

@@ -90,6 +90,8 @@ pub struct ShardState {
     /// At the last tick, this node was the primary and its policy kept linked traces.
     pub(crate) offers_seeds: bool,
     pub(crate) tenants: Vec<TenantId>,
+    /// The numbers of the tenants whose exports wait unread.
+    pub(crate) held_back: Vec<u32>,
     pub(crate) entry_bytes: u64,
     pub(crate) live: usize,
     pub(crate) kept: usize,
@@ -123,6 +125,7 @@ impl ShardState {
             flow_news: FlowNews::default(),
             offers_seeds: false,
             tenants: Vec::new(),
+            held_back: Vec::new(),
             entry_bytes: 0,
             live: 0,
             kept: 0,

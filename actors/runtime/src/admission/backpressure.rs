@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{
     CREDIT_BYTES_PER_LATE_TRACE, CROWDED_CREDIT_PERCENT, CROWDED_POLL_MS, CROWDED_REQUESTS_SHARE,
-    UPLOAD_HALF_LIFE_MS,
+    HELD_BACK_MS, UPLOAD_HALF_LIFE_MS,
 };
 use crate::shared::Shared;
 use crate::status::gauges::Gauges;
@@ -34,6 +34,8 @@ struct Admitted {
     /// The bytes expected of the requests that are being read. They fade, so that stalled uploads hold up nobody.
     expected_bytes: u64,
     faded_at: Option<Instant>,
+    /// When a request last had to wait.
+    held_back_at: Option<Instant>,
 }
 
 /// A request that is read and not answered yet.
@@ -49,6 +51,11 @@ impl Line {
         while !self.admitted.lock().try_admit(&has_room) {
             sleep(Duration::from_millis(CROWDED_POLL_MS)).await;
         }
+    }
+
+    pub(super) fn is_held_back(&self) -> bool {
+        let held_back_at = self.admitted.lock().held_back_at;
+        held_back_at.is_some_and(|at| at.elapsed() < Duration::from_millis(HELD_BACK_MS))
     }
 
     pub(super) fn note_read(self: &Arc<Self>, bytes: u64) -> ReadRequest {
@@ -71,6 +78,8 @@ impl Admitted {
         let is_admitted = has_room(self.read_bytes + self.expected_bytes);
         if is_admitted {
             self.expected_bytes += self.usual_bytes;
+        } else {
+            self.held_back_at = Some(Instant::now());
         }
         is_admitted
     }
@@ -145,8 +154,10 @@ mod tests {
         let line = line();
         assert_eq!(passing(&line), 10);
         let mut read = Vec::from_iter((0..10).map(|_| line.note_read(REQUEST_BYTES)));
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_millis(HELD_BACK_MS)).await;
+        assert!(!line.is_held_back());
         assert_eq!(passing(&line), 0);
+        assert!(line.is_held_back());
         read.truncate(7);
         assert_eq!(passing(&line), 3);
     }

@@ -109,6 +109,13 @@ impl FairShares {
         })
     }
 
+    /// The tenants whose exports have lately waited unread.
+    pub fn held_back(&self) -> Vec<TenantId> {
+        let tenants = self.tenants.lock();
+        let held_back = tenants.iter().filter(|(_, load)| load.line.is_held_back());
+        held_back.map(|(tenant, _)| tenant.clone()).collect()
+    }
+
     /// The line of a tenant that has sent lately, and whether the tenant uses much less than its fair share.
     pub(super) fn line(&self, tenant: &TenantId) -> Option<(Arc<Line>, bool)> {
         let tenants = self.tenants.lock();

@@ -310,3 +310,78 @@ impl Job {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_proto::tonic::trace::v1::Span;
+    use spandrel_assembler::Reach;
+    use spandrel_model::credit::CreditPool;
+    use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
+    use spandrel_model::policy::{KEEP_ALL_POLICY, PolicySet};
+    use spandrel_test_spans::{encoded, without_resource};
+
+    use super::*;
+
+    const MOST_SPANS: u32 = 100;
+
+    /// Reads a trace of so many spans, one at a time.
+    fn read(spans: u32, pool: &Arc<CreditPool>) -> Reading {
+        let (tenant, now) = (TenantId::default(), UnixNanos(1_800_000_000_000_000_000));
+        let policy = Arc::new(PolicySet::parse(KEEP_ALL_POLICY, 1).unwrap());
+        let settings = CompiledSettings::new(&[], &[policy]);
+        let request = encoded([without_resource((1..=u64::from(spans)).map(|id| Span {
+            trace_id: vec![1; 16],
+            span_id: id.to_be_bytes().to_vec(),
+            start_time_unix_nano: now.0,
+            end_time_unix_nano: now.0,
+            ..Span::default()
+        }))]);
+        let scanned = scan_request(request.into(), tenant.clone(), now, settings.rules());
+        let batch = scanned.unwrap().batch;
+        let mut reading = Reading {
+            shard: ShardId(0),
+            request: Reopen {
+                tenant,
+                trace_id: TraceId([1; 16]),
+                before: Lsn(1),
+                references: Vec::new(),
+                reach: Reach::Entry,
+                policy_version: 1,
+            },
+            history: History::default(),
+            expected: 0,
+            lack: Lack::Nothing,
+            credit: pool.try_take(0).unwrap(),
+            most_spans: MOST_SPANS.into(),
+        };
+        for row in 0..spans {
+            reading.add(&batch, &[row], &settings, &mut 0);
+        }
+        reading
+    }
+
+    /// A fetched history took no credit, and grew with its trace without a bound.
+    #[test]
+    fn a_history_is_paid_and_ends_at_its_bound() {
+        let pool = CreditPool::new(1 << 20);
+        for (spans, lack) in [(MOST_SPANS, Lack::Nothing), (MOST_SPANS + 1, Lack::Room)] {
+            let reading = read(spans, &pool);
+            assert_eq!(
+                (reading.history.counts().0, reading.lack),
+                (MOST_SPANS, lack)
+            );
+            assert_eq!(pool.used(), reading.history.memory_bytes() as u64);
+        }
+    }
+
+    /// A full node fetched each history that it had no credit for, and then did little else.
+    #[test]
+    fn a_history_without_credit_stops_and_is_not_fetched() {
+        let mut reading = read(MOST_SPANS, &CreditPool::new(0));
+        reading.note(Lack::Spans);
+        assert_eq!(
+            (reading.history.counts().0, reading.lack),
+            (1, Lack::Credit)
+        );
+    }
+}
