@@ -27,6 +27,7 @@ mod shards;
 #[path = "../../tests/support/mod.rs"]
 mod test_support;
 mod ticker;
+mod verdict_records;
 mod writer;
 
 pub use error::ReplayError;

@@ -131,6 +131,8 @@ pub const PAUSE_TOGETHER_MS: u64 = 20;
 pub const ROUTE_RETRY_MS: u64 = 10;
 /// Records of a resync that are in flight: enough not to wait for each fsync.
 pub const MAX_RESYNC_RECORDS: usize = 32;
+/// Credit in bytes for each span that a resync has repeated: its key in a table that is at least half full.
+pub const RESYNC_BYTES_PER_SPAN: u64 = 72;
 /// Milliseconds for which a resync offers spans again that the shard refuses: longer than a change of the primary
 /// takes.
 pub const RESYNC_PATIENCE_MS: u64 = 10_000;
@@ -194,6 +196,9 @@ pub const RECALL_PAUSE_MS: u64 = 1_000;
 pub const RECALL_RENEWAL_MS: u64 = spandrel_assembler::limits::LATE_KEEP_MS / 3;
 /// Verdicts in one record: some 40 KiB.
 pub const RECORD_VERDICTS: usize = 1_000;
+/// References of the verdicts in one record, unless a single verdict has more. Each takes at most ten bytes.
+pub const RECORD_REFERENCES: usize = 32_768;
+const _: () = assert!(10 * RECORD_REFERENCES < MAX_RECORD_BYTES);
 /// Kept traces that must wait for a page for each early keep that waits for its record under pressure. So the waiting keeps
 /// add little to the memory in use.
 pub const UNPAGED_PER_WAITING_KEEP: usize = 16;

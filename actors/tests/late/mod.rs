@@ -7,6 +7,7 @@ mod joined;
 mod large;
 mod map;
 mod rates;
+mod recalled;
 mod returned;
 mod twins;
 mod unarchived;

@@ -9,6 +9,7 @@ use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::AssemblerState;
 use crate::limits::{MANY_REFERENCES, RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
+use crate::verdict_records::verdict_records;
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
@@ -54,9 +55,7 @@ impl AssemblerState {
         if verdicts.iter().any(needs_again) {
             checkpoints.lower_mark(self.shard, self.low_mark());
         }
-        while !verdicts.is_empty() {
-            let later = verdicts.split_off(verdicts.len().min(RECORD_VERDICTS));
-            let record = std::mem::replace(&mut verdicts, later);
+        for record in verdict_records(verdicts) {
             // The cast fails if the node is stopping: the replay then decides again.
             let _ = writer.cast(WriterMessage::Verdicts(self.shard, self.generation, record));
         }

@@ -18,7 +18,8 @@ use spandrel_runtime::{Stage, StoredTraces};
 
 use super::resync::{ShardLog, acknowledged, append_repeated, send_verdicts, spans_acknowledged};
 use crate::error::ReplicationError;
-use crate::limits::RECORD_VERDICTS;
+use crate::route::route;
+use crate::verdict_records::verdict_records;
 
 /// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,8 +128,8 @@ pub(crate) async fn repeat_verdicts(
     log: &ShardLog,
     verdicts: &[VerdictRecord],
 ) -> Result<(), ReplicationError> {
-    for record in verdicts.chunks(RECORD_VERDICTS) {
-        acknowledged(send_verdicts(log, record.to_vec())?).await?;
+    for record in verdict_records(verdicts.to_vec()) {
+        acknowledged(send_verdicts(log, record)?).await?;
     }
     Ok(())
 }
@@ -155,10 +156,16 @@ async fn append(
     let shared = &log.shared;
     let settings = shared.settings.load();
     let scanned = scan_request(piece, tenant.clone(), shared.env.now(), settings.rules());
-    let batch = scanned.map_err(ReplicationError::failed)?.batch;
-    let spans = batch.spans.len();
-    if let Some(sent) = append_repeated(log, batch, (0..).take(spans).collect(), settings).await? {
-        spans_acknowledged(log, sent).await?;
+    let batch = Arc::new(scanned.map_err(ReplicationError::failed)?.batch);
+    // A piece may be larger than a record.
+    let (rows, records) = route(shared.storage.router, &batch);
+    for record in records {
+        let rows = rows[record.start..record.end].to_vec();
+        if let Some(sent) =
+            append_repeated(log, Arc::clone(&batch), rows, Arc::clone(&settings)).await?
+        {
+            spans_acknowledged(log, sent).await?;
+        }
     }
-    Ok(spans)
+    Ok(batch.spans.len())
 }

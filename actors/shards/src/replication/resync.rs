@@ -29,8 +29,9 @@ use tokio::time::Instant;
 use super::recent_verdicts::{RecentVerdicts, TraceKey, recent_verdicts};
 use crate::error::ReplicationError;
 use crate::limits::{
-    INTAKE_RETRY_MS, MAX_RESYNC_RECORDS, RECORD_VERDICTS, RESYNC_PATIENCE_MS, ROUTE_RETRY_MS,
+    INTAKE_RETRY_MS, MAX_RESYNC_RECORDS, RESYNC_BYTES_PER_SPAN, RESYNC_PATIENCE_MS, ROUTE_RETRY_MS,
 };
+use crate::verdict_records::verdict_records;
 use crate::writer::{Append, AppendAnswer, Part, Ticket, WriterMessage};
 
 /// A shard whose open records are repeated.
@@ -99,33 +100,40 @@ pub(crate) async fn resync(
     // Verdicts that follow a drop go first. With them, replicas recognise the spans that come next as late ones that
     // the drop has not read, or as spans of a trace that was kept after all; a replica that knew only the drop would
     // discard them. They must be committed first, because the writer numbers waiting spans before waiting verdicts.
-    let first = first.chunks(RECORD_VERDICTS);
-    let sent: Result<Vec<_>, ReplicationError> = first
-        .map(|some| send_verdicts(log, some.to_vec()))
+    let sent: Result<Vec<_>, ReplicationError> = verdict_records(first)
+        .map(|record| send_verdicts(log, record))
         .collect();
     for one in sent? {
         acknowledged(one).await?;
     }
     let (mut repeated, mut sent) = (Repeated::default(), VecDeque::new());
+    let mut repeated_credit = credit(log, 0).await?;
     for (lsn, traces) in wanted {
-        sent.extend(send_record(log, lsn, traces, &mut repeated).await?);
+        if let Some(record) = send_record(log, lsn, traces, &mut repeated).await? {
+            // Waiting for this credit could last for ever, because the resync keeps it until its end.
+            if !repeated_credit.try_grow(record.rows.len() as u64 * RESYNC_BYTES_PER_SPAN) {
+                crate::meters::uncovered(record.rows.len() as u64 * RESYNC_BYTES_PER_SPAN);
+            }
+            sent.push_back(record);
+        }
         if sent.len() >= MAX_RESYNC_RECORDS
             && let Some(first) = sent.pop_front()
         {
             spans_acknowledged(log, first).await?;
         }
     }
+    drop((repeated, repeated_credit));
     // Spans that were refused at first must not come after their verdicts.
     for spans in sent {
         spans_acknowledged(log, spans).await?;
     }
     let mut sent = VecDeque::new();
-    let last = verdicts.split_off(verdicts.len().saturating_sub(RECORD_VERDICTS));
+    let mut verdicts = Vec::from_iter(verdict_records(verdicts));
+    let last = verdicts.pop().unwrap_or_default();
     let decided = recent_verdicts(lately, &log.shared, log.shard, owned).await;
     let decided = decided.map_err(ReplicationError::Failed)?;
-    let more = decided.chunks(RECORD_VERDICTS);
-    for some in more.chain(verdicts.chunks(RECORD_VERDICTS)) {
-        sent.push_back(send_verdicts(log, some.to_vec())?);
+    for record in verdict_records(decided).chain(verdicts) {
+        sent.push_back(send_verdicts(log, record)?);
         if sent.len() >= MAX_RESYNC_RECORDS
             && let Some(first) = sent.pop_front()
         {
@@ -245,20 +253,20 @@ async fn send_record(
         return Ok(None);
     };
     let rows = repeated.rows(&batch);
-    append_repeated(log, batch, rows, settings).await
+    append_repeated(log, Arc::new(batch), rows, settings).await
 }
 
 /// Appends spans that the shard has had already, if there are any.
 pub(super) async fn append_repeated(
     log: &ShardLog,
-    batch: SpanBatch,
+    batch: Arc<SpanBatch>,
     rows: Vec<u32>,
     settings: Arc<CompiledSettings>,
 ) -> Result<Option<SentSpans>, ReplicationError> {
     if rows.is_empty() {
         return Ok(None);
     }
-    let (batch, rows) = (Arc::new(batch), rows.into());
+    let rows = rows.into();
     let answer = offer(log, &batch, &rows, &settings).await?;
     Ok(Some(SentSpans {
         batch,
