@@ -99,8 +99,8 @@ pub const LOW_PRIORITY_BACKLOG_PERCENT: u64 = 60;
 /// The most that may wait for windows, divided by this, is the backlog of others from which tenants of low priority are
 /// refused. The others are refused from a half.
 pub const LOW_PRIORITY_BACKLOG_SHARE: u64 = 8;
-/// Seconds of its error reserve that a tenant can save: SDKs send every five seconds, and failures come in bursts.
-pub const ERROR_RESERVE_SECONDS: f64 = 10.0;
+/// Seconds of its error reserve that a tenant can save: exporters send batches of up to 30 s.
+pub const ERROR_RESERVE_SECONDS: f64 = 35.0;
 /// The least rate from which a node's error reserve is reckoned, as a part of an equal share of the limit: the shares take
 /// some seconds to follow clients that come to another node.
 pub const LEAST_NODE_RATE: f64 = 0.25;

@@ -523,6 +523,40 @@ mod tests {
         assert_eq!(read, Some(two()));
     }
 
+    /// Only the reader has a bound, and relies on those of a summary.
+    #[test]
+    fn a_batch_of_the_largest_summaries_can_be_read() {
+        use spandrel_model::limits::{
+            MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_NAME_BYTES, MAX_SEARCH_INDEX_KEY_BYTES,
+            MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
+        };
+        let mut numbers = 0..;
+        let mut text = |bytes: usize| Arc::from(format!("{:0bytes$}", numbers.next().unwrap()));
+        let mut summaries = vec![two().remove(0); SUMMARY_BATCH];
+        for summary in &mut summaries {
+            let class = summary.classes.remove(0);
+            summary
+                .classes
+                .resize_with(MAX_SUMMARY_CLASSES, || SpanClass {
+                    service: text(MAX_NAME_BYTES),
+                    operation: text(MAX_NAME_BYTES),
+                    ..class.clone()
+                });
+            summary.attributes.clear();
+            summary
+                .attributes
+                .resize_with(MAX_SUMMARY_ATTRIBUTES + MAX_ADDED_VALUES, || {
+                    AttributeText {
+                        key: text(MAX_SEARCH_INDEX_KEY_BYTES),
+                        value: text(MAX_INDEXED_VALUE_BYTES),
+                    }
+                });
+        }
+        let stored = encode(&TenantId::default(), &Vec::from_iter(&summaries)).unwrap();
+        let batch = Batch::open(&stored, Bucket(3)).unwrap();
+        assert_eq!(batch.summary(SUMMARY_BATCH - 1), summaries.pop());
+    }
+
     #[test]
     fn only_a_batch_with_added_keys_has_the_second_version() {
         let version = |summaries: &[TraceSummary]| {

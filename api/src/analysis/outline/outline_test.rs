@@ -3,14 +3,25 @@
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use proptest::prelude::*;
+use spandrel_test_spans::{encoded, of_service};
 
 use super::test_support::{drawn, failed, of_kind, outline, path, span, spans, text, with};
-use super::{Content, FirstError, Outline};
+use super::{Content, FirstError, Outline, Spans};
+use crate::limits::MAX_OUTLINE_SPANS;
 
 const SERVER: i32 = 2;
 const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
+
+#[test]
+fn spans_beyond_the_limit_are_only_counted() {
+    let last = MAX_OUTLINE_SPANS as u64 + 1;
+    let all = (1..=last).map(|id| span(id, u64::from(id > 1), "step", 0, 1));
+    let mut spans = Spans::default();
+    spans.add(&encoded([of_service("a", all)])).unwrap();
+    assert_eq!(Outline::of(spans.placed_within(None)).left_out_spans, 1);
+}
 
 #[test]
 fn parents_come_first_then_children_by_start() {

@@ -38,7 +38,7 @@ impl Compiler {
             Spansets::Filter(predicate) if predicate.is_empty() => Ok(Expression::Always),
             Spansets::Filter(predicate) => {
                 self.add_whole_keys(at, predicate)?;
-                let test = LeafTest::Filter(predicate.clone(), Condition::new(predicate));
+                let test = LeafTest::Filter(predicate.clone(), Box::new(Condition::new(predicate)));
                 self.leaf_bit(at, &clause(query), test)
                     .map(Expression::Leaf)
             }

@@ -41,7 +41,7 @@ pub(crate) enum LeafTest {
     /// The span or its resource has the attribute with a matching value.
     Attribute { key: String, test: ValueTest },
     /// The span meets a filter of TraceQL.
-    Filter(Predicate, Condition),
+    Filter(Predicate, Box<Condition>),
     /// The tenant is of one of these tiers.
     Tier(BTreeSet<String>),
 }
