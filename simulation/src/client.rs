@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rand::RngExt;
 use spandrel_actors::Node;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{ExportOutcome, Ingest, Query};
+use tokio::task::JoinSet;
 
 use crate::check::{WaitBounds, violation, visible_once_acknowledged};
-use crate::limits::{CREDIT_WAIT_MS, MAX_TRIES};
+use crate::faults::FaultKind;
+use crate::limits::{CREDIT_WAIT_MS, FLOOD_REQUESTS, MAX_TRIES, STALLED_MS};
 use crate::model::RequestCounts;
 use crate::workload::Request;
 use crate::world::World;
@@ -43,22 +47,41 @@ impl Client {
     /// Sends until the queue is empty.
     pub(crate) async fn run(self) {
         let (mut tries, mut first_ms) = (0, None);
+        let (strain, mut readers) = (self.world.plan.strain, JoinSet::new());
         loop {
             let next = self
                 .world
                 .queues()
                 .get(self.number)
                 .and_then(|queue| queue.front().cloned());
-            let Some(request) = next else { return };
+            let Some(request) = next else {
+                return readers.shutdown().await;
+            };
             let wait_ms = request.at_ms.saturating_sub(self.world.elapsed_ms());
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             let since_ms = *first_ms.get_or_insert(self.world.elapsed_ms());
-            let sent = self.send(&request).await;
+            let sent = if self
+                .world
+                .strains(FaultKind::Flood, strain.flooding_percent)
+            {
+                let copies = join_all((0..FLOOD_REQUESTS).map(|_| self.send(&request))).await;
+                copies.into_iter().reduce(Result::or).unwrap_or(Err(0))
+            } else {
+                self.send(&request).await
+            };
             self.check_wait(since_ms);
             match sent {
                 Ok(()) => {
                     self.done();
                     (tries, first_ms) = (0, None);
+                    if let Some((trace, _)) = request.spans.first()
+                        && self
+                            .world
+                            .strains(FaultKind::StalledReader, strain.stalling_percent)
+                    {
+                        let id = self.world.traces()[*trace].trace_id;
+                        readers.spawn(stall(Arc::clone(&self.query), request.tenant.clone(), id));
+                    }
                     // A fetch may wait for the store; an export must not.
                     let read_bounds = self.wait_bounds.as_ref();
                     let read_bounds = read_bounds.filter(|_| !self.world.store.may_fail_queries());
@@ -202,4 +225,13 @@ impl Client {
             }
         }
     }
+}
+
+/// Asks for a trace and reads none of it. The request is dropped when its time is over, wherever it is then.
+async fn stall(query: Arc<dyn Query>, tenant: TenantId, id: TraceId) {
+    let hold = async {
+        let _answer = query.trace(&tenant, id).await;
+        std::future::pending::<()>().await;
+    };
+    let _ = tokio::time::timeout(Duration::from_millis(STALLED_MS), hold).await;
 }

@@ -47,6 +47,8 @@ pub enum FaultKind {
     LostZone,
     StopInTurn,
     PolicyChange,
+    Flood,
+    StalledReader,
     MemoryPressure,
 }
 
@@ -61,7 +63,7 @@ pub enum Setting {
 
 impl FaultKind {
     /// All of them.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::Kill,
         Self::PowerLoss,
         Self::Blackout,
@@ -98,6 +100,8 @@ impl FaultKind {
         Self::LostZone,
         Self::StopInTurn,
         Self::PolicyChange,
+        Self::Flood,
+        Self::StalledReader,
         Self::MemoryPressure,
     ];
 
@@ -219,6 +223,14 @@ impl FaultKind {
                 "all nodes stop cleanly, one after the other, and the disk of the last one is lost",
             ),
             Self::PolicyChange => ("policy-change", "the policy is changed while spans arrive"),
+            Self::Flood => (
+                "flood",
+                "a client sends a request many times at once, and ignores retry hints",
+            ),
+            Self::StalledReader => (
+                "stalled-reader",
+                "a client asks for a trace, and reads nothing until the edge would end the request",
+            ),
             Self::MemoryPressure => (
                 "memory-pressure",
                 "a node has so little memory that three quarters of it are used",
@@ -240,6 +252,8 @@ impl FaultKind {
             | Self::LostIndex
             | Self::ClockLeap
             | Self::PolicyChange
+            | Self::Flood
+            | Self::StalledReader
             | Self::MemoryPressure => Setting::Everywhere,
             _ => Setting::Clusters,
         }

@@ -65,6 +65,7 @@ mod replay;
 mod run;
 mod shrink;
 mod soak;
+mod strain;
 mod workload;
 mod world;
 

@@ -66,3 +66,7 @@ pub(crate) const AMPLE_CREDIT_BYTES: u64 = 32 << 20;
 pub(crate) const LINKER_REST_MS: u64 = 3_000;
 /// Milliseconds within which all spans of a flow must arrive for P11 to demand it: a job asks for a minute.
 pub(crate) const CALM_FLOW_MS: u64 = 50_000;
+/// Copies of a request that a flooding client sends at once: more than a small pool holds.
+pub(crate) const FLOOD_REQUESTS: usize = 24;
+/// Milliseconds for which a stalled reader holds its trace: the edge of a node that is short of memory allows no more.
+pub(crate) const STALLED_MS: u64 = 5_000;

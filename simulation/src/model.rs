@@ -118,6 +118,8 @@ pub(crate) struct ReturnedSpan {
 
 /// The key of an attribute that is not indexed.
 pub(crate) const NOTE: &str = "app.note";
+/// The key of the attribute that names the tenant of a span.
+pub(crate) const OWNER: &str = "app.owner";
 
 /// The spans of a `TracesData`.
 pub(crate) fn returned_spans(bytes: &[u8]) -> Result<Vec<ReturnedSpan>, prost::DecodeError> {

@@ -8,6 +8,7 @@ use spandrel_model::policy::DEFAULT_POLICY;
 use crate::cold::ColdPlan;
 use crate::limits::AMPLE_CREDIT_BYTES;
 use crate::random::{Stream, stream};
+use crate::strain::Strain;
 use crate::workload::PROBE;
 
 /// A retention that no run reaches: 30 days.
@@ -148,6 +149,7 @@ pub struct Plan {
     pub(crate) loses_index: bool,
     pub(crate) retention_seconds: u64,
     pub(crate) extras: Extras,
+    pub(crate) strain: Strain,
     /// Some requests are no protobuf.
     pub(crate) malformed: bool,
     pub(crate) canary: Option<Canary>,
@@ -196,6 +198,7 @@ impl Plan {
             loses_index: random.random_bool(0.5),
             retention_seconds: LONG_RETENTION_SECONDS,
             extras: Extras::default(),
+            strain: Strain::of(seed),
             malformed: false,
             canary: None,
             cold: None,

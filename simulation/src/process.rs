@@ -18,7 +18,7 @@ use spandrel_model::settings::Kind;
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterSeed;
 use spandrel_raft::state::NodeAddresses;
-use spandrel_runtime::{BlockingMode, Buggify, Clock, Env};
+use spandrel_runtime::{BlockingMode, Buggify, Clock, Env, Site};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::sync::Notify;
 
@@ -277,6 +277,7 @@ fn environment(
         }),
         start_phase: Arc::new(drop),
         buggify: Buggify::default(),
+        page_sizes: world.plan.strain.page_sizes,
     }
 }
 
@@ -349,6 +350,12 @@ async fn run_node(
     if let Purpose::Leaping(leap) = purpose {
         clock.set_offset_ms(if leap.is_at_start { leap.ahead_ms } else { 0 });
         env.clock = clock.clone();
+    }
+    if fault.is_some() {
+        let world = Arc::clone(&world);
+        let percent = world.plan.strain.failing_percent;
+        env.buggify =
+            Buggify::new(move |site| site == Site::PagingFails && world.strains(site, percent));
     }
     let options = node_options(&world, purpose);
     world.exemptions().had_small_pool |= options.credit_bytes < AMPLE_CREDIT_BYTES;

@@ -31,6 +31,8 @@ pub(crate) enum Stream {
     DeletedBlocks = 31,
     UnevenDisks = 32,
     Erasure = 33,
+    Strain = 34,
+    Rudeness = 35,
 }
 
 /// The generator of a stream.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, MutexGuard};
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_runtime::Clock;
@@ -56,6 +57,7 @@ pub(crate) struct World {
     history: Mutex<History>,
     queues: Mutex<Vec<VecDeque<Request>>>,
     clients: Mutex<ChaCha8Rng>,
+    rudeness: Mutex<ChaCha8Rng>,
     /// The node's counters over all processes.
     pub(crate) counters: Counters,
     tally: Arc<Mutex<RequestCounts>>,
@@ -91,6 +93,7 @@ impl World {
             history: Mutex::new(workload.history),
             queues: Mutex::new(workload.queues),
             clients: Mutex::new(stream(plan.seed, Stream::Clients)),
+            rudeness: Mutex::new(stream(plan.seed, Stream::Rudeness)),
             counters: Counters::default(),
             tally: Arc::default(),
             fired: Mutex::default(),
@@ -147,6 +150,15 @@ impl World {
 
     pub(crate) fn client_random(&self) -> MutexGuard<'_, ChaCha8Rng> {
         self.clients.lock()
+    }
+
+    /// Draws whether a strain with this rate strikes now, and counts it.
+    pub(crate) fn strains(&self, cause: impl Into<Cause>, percent: u32) -> bool {
+        let strikes = self.rudeness.lock().random_ratio(percent, 100);
+        if strikes {
+            self.fired(cause);
+        }
+        strikes
     }
 
     /// The clients' counts of their requests to this process.

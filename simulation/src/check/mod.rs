@@ -1,7 +1,6 @@
 //! The checkers, one promise per file. They compare the node's answers with the records of its clients.
 //!
-//! Not verified here: isolation of tenants beyond ids that two of them share (P3), and memory outside the credit pool
-//! (P4).
+//! Not verified here: the rates of tenants (P3), and memory outside the credit pool (P4).
 
 mod accounting;
 mod archived;
@@ -19,6 +18,7 @@ mod p1_durable;
 mod p1_very_late;
 mod p2_one_decision;
 mod p2_recomputed;
+mod p3_apart;
 mod p5_names;
 mod p5_search;
 mod p5_series;

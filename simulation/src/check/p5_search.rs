@@ -22,6 +22,7 @@ use spandrel_model::search::{
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::traceql;
 
+use super::p3_apart::tenants_are_apart;
 use super::p5_names::lists_are_whole;
 use super::p5_series::series_are_exact;
 use super::p5_truth::{TrueTrace, Truth, Wanted, expired};
@@ -50,6 +51,7 @@ pub(crate) async fn search_is_exact(
     world: &World,
     query: &Arc<dyn Query>,
 ) -> Result<(), Violation> {
+    tenants_are_apart(world, query).await?;
     for tenant in &world.tenants {
         let truth = Truth::of(world, query, tenant).await?;
         let count =

@@ -24,10 +24,10 @@ use crate::world::{Scene, World};
 /// Conditions that every span meets: one that runs on columns, and one that needs whole traces.
 const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
 
-/// The spans of each trace, by its id as text.
-struct Counts {
+/// The spans with each value of a label, such as the id of their trace as text.
+pub(super) struct Counts {
     what: String,
-    spans: BTreeMap<Value, f64>,
+    pub(super) spans: BTreeMap<Value, f64>,
     missing: Vec<MissingPart>,
 }
 
@@ -63,8 +63,18 @@ async fn count(
     phase: Phase,
 ) -> Result<Option<Counts>, Violation> {
     let text = format!("{spans} | count_over_time() by (trace:id) with(extrapolate={extrapolate})");
+    count_by(world, query, (tenant, &text), phase).await
+}
+
+/// The answer to a query for counts by one label.
+pub(super) async fn count_by(
+    world: &World,
+    query: &Arc<dyn Query>,
+    (tenant, text): (&TenantId, &str),
+    phase: Phase,
+) -> Result<Option<Counts>, Violation> {
     let what = format!("`{text}` of tenant {tenant} in phase {phase:?}");
-    let Ok(Statement::Metrics(metrics)) = traceql::parse(&text) else {
+    let Ok(Statement::Metrics(metrics)) = traceql::parse(text) else {
         return Err(violation(
             "answer",
             format!("{what} is no query for series"),

@@ -419,6 +419,7 @@ fn environment(
         links: Arc::new(links),
         start_phase: Arc::new(drop),
         buggify: Buggify::new(move |site| rare.draw_rare_event(place, site)),
+        page_sizes: fleet.world.plan.strain.page_sizes,
         stores: Arc::new(store.clone()),
         secret: Arc::new(move || {
             let mut secret = [0; 32];

@@ -20,7 +20,9 @@ use spandrel_test_spans::pair;
 
 use crate::history::{Call, History, SpanFacts};
 use crate::limits::{BATCH_MS, EPOCH_SECONDS, MAX_LARGE_REQUEST_SPANS, MAX_REQUEST_SPANS};
-use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint, note, note_bytes};
+use crate::model::{
+    Fingerprint, NOTE, OWNER, SpanRecord, TraceRecord, fingerprint, note, note_bytes,
+};
 use crate::plan::{Plan, Size};
 use crate::random::{Stream, stream};
 use crate::world::World;
@@ -284,6 +286,9 @@ impl Generator<'_> {
     }
 
     fn send(&mut self, client: usize, trace: usize, at_ms: u64, span: &Span) {
+        let (mut span, owner) = (span.clone(), self.traces[trace].tenant.to_string());
+        span.attributes.push(pair(OWNER, Value::StringValue(owner)));
+        let span = &span;
         let (service, parent) = (service_of(&span.span_id), &span.parent_span_id);
         let key = fingerprint(&resource(service), &scope(), span.clone());
         let record = SpanRecord {
