@@ -18,6 +18,8 @@ LEAST_FUZZ_SECONDS = 5
 # Few enough at a time for each to strike within a minute.
 NEMESES = ("kill,pause,partition", "slow,restart,rot", "join,leave", "upgrade", "disk-full,clock")
 CHAOS_SECONDS = 90
+OVERLOADS = {"overload": (), "overload-cluster": ("--nodes", 3), "overload-queries": ("--queries", 20)}
+OVERLOAD_SECONDS = 180
 
 
 def build_programs(turn: Turn) -> None:
@@ -109,8 +111,9 @@ def fuzz(turn: Turn) -> None:
 
 
 def chaos(turn: Turn) -> None:
-    """strikes five real nodes under load with every kind of fault"""
+    """strikes five real nodes under load with every kind of fault, and overloads a release build"""
     build_programs(turn)
+    turn.run("cargo", "build", "--locked", "--release")
 
     def strike(nemeses: str) -> None:
         if turn.seconds_left() < CHAOS_SECONDS:
@@ -120,7 +123,13 @@ def chaos(turn: Turn) -> None:
         report = turn.directory / nemeses
         turn.run(*private, TARGET / "debug/spandrel-chaos", "run", "--nemesis", nemeses, "--minutes", 1, "--out", report)
 
-    turn.check_each(NEMESES, strike)
+    def overload(name: str) -> None:
+        if turn.seconds_left() < OVERLOAD_SECONDS:
+            raise OutOfTime
+        script = ("-B", "chaos/python/overload.py", "--binary", TARGET / "release/spandrel")
+        turn.run(sys.executable, *script, *OVERLOADS[name], on_line=print)
+
+    turn.check_each([*OVERLOADS, *NEMESES], lambda name: overload(name) if name in OVERLOADS else strike(name))
 
 
 def hour(turn: Turn) -> None:
