@@ -8,6 +8,7 @@ alone, on Linux, an optimised build and an otherwise idle machine.
 
 import argparse
 import contextlib
+import functools
 import http.client
 import json
 import pathlib
@@ -55,7 +56,8 @@ def take_load(nodes: list[Node], directory: str, load: tuple[int, int, int]) -> 
         for number, node in enumerate(nodes):
             share = len(range(number, connections, len(nodes)))
             history = f"--history={directory}/{connections}-{number}.jsonl"
-            sender = subprocess.Popen(node.command("demo", "--rate=0", f"--connections={share}", history), stdout=subprocess.DEVNULL)
+            command = node.command("demo", "--rate=0", f"--connections={share}", history)
+            sender = subprocess.Popen(command, stdout=subprocess.DEVNULL)
             senders.enter_context(sender)
             senders.callback(sender.kill)
         time.sleep(settling_seconds)
@@ -113,7 +115,7 @@ def check(nodes: list[Node], directory: str, queries: int) -> None:
             statuses.append(Client(nodes[number % len(nodes)].http).ask(QUERIES[number % len(QUERIES)])[0])
 
     with repeated([lambda: memory.append(max(node.anonymous_bytes() for node in nodes))], 0.02):
-        with repeated([lambda number=number: query(number) for number in range(queries)], 0.1):
+        with repeated([functools.partial(query, number) for number in range(queries)], 0.1):
             usual = take_load(nodes, directory, USUAL)
             strained = take_load(nodes, directory, OVERLOAD)
             ended = time.monotonic()
