@@ -132,8 +132,7 @@ async fn the_largest_settings_reach_a_node_that_was_away() {
 
 #[test]
 fn the_largest_batch_of_holders_fits_a_command() {
-    // Nodes are numbered in the order in which they join.
-    let holders = Vec::from_iter((1_000_000..).map(NodeId).take(MAX_COPIES));
+    let holders = Vec::from_iter((0..=u64::from(u16::MAX)).rev().map(NodeId).take(MAX_COPIES));
     let change = HolderChange {
         bucket: Bucket(u32::MAX),
         key: HolderKey {

@@ -100,6 +100,8 @@ struct Served {
     /// Ascending.
     latencies: Vec<Duration>,
     failed_traces: Vec<TraceId>,
+    /// The time until the last answer. Requests may wait beyond the end of the offer.
+    took: Duration,
 }
 
 impl Served {
@@ -144,6 +146,7 @@ async fn offer(cluster: &Cluster, nodes: &[Node], tenant: &str, rate: u64) -> Se
         tenant,
         latencies,
         failed_traces,
+        took: start.elapsed(),
     }
 }
 
@@ -165,7 +168,8 @@ async fn check(flooded: usize) {
         offer(&cluster, &nodes[2..], "quiet", QUIET_RATE),
         offer(&cluster, &nodes[..flooded], "flood", FLOOD_RATE),
     );
-    let taken = flood.latencies.len() as u64 / SECONDS;
+    let taken =
+        flood.latencies.len() as u64 * 1_000 / u64::try_from(flood.took.as_millis()).unwrap();
     let figures = format!(
         "p99 {:?} alone, {:?} beside {FLOOD_RATE} requests a second to {flooded} nodes, which take {taken}",
         alone.p99(),

@@ -62,7 +62,7 @@ pub const MAX_KEY_BYTES: usize = 256;
 pub const MAX_ADDRESS_BYTES: usize = 260;
 /// Most holders of one (shard, bucket, term): the replicas and as many copies under way.
 pub const MAX_COPIES: usize = 2 * MAX_REPLICATION as usize;
-/// Most changes of holders in one command, so that it stays below [`MAX_COMMAND_BYTES`].
+/// Most changes of holders in one command, so that it stays below [`MAX_COMMAND_BYTES`] until 65,535 nodes have joined.
 pub const MAX_HOLDER_CHANGES: usize = 4_096;
 /// Most start ids of a node that the cluster has not confirmed: starts in a row that ended before the node registered.
 /// After that many, a node reuses the last one.

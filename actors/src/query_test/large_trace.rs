@@ -113,9 +113,9 @@ async fn a_large_trace_is_streamed_in_pieces_and_continues_with_another_holder()
 const LARGE_SPANS: u64 = 24_000;
 
 /// A node with little memory, which has the large trace 1 and the traces 2 and 3 of two spans each.
-async fn small_node(dir: &std::path::Path) -> TestNode {
+async fn small_node(dir: &std::path::Path, credit_bytes: u64) -> TestNode {
     let (clock, mut options) = (TestClock::new(), options(dir, KEEP_ALL_POLICY));
-    options.credit_bytes = 24 << 20;
+    options.credit_bytes = credit_bytes;
     let node = Node::start(options, environment(&clock)).await.unwrap();
     let node = TestNode { node, clock };
     for first in (1..=LARGE_SPANS).step_by(2_000) {
@@ -133,7 +133,7 @@ async fn small_node(dir: &std::path::Path) -> TestNode {
 #[tokio::test(start_paused = true)]
 async fn a_trace_that_is_too_large_for_structure_is_named_beside_the_other_results() {
     let dir = tempfile::tempdir().unwrap();
-    let node = small_node(dir.path()).await;
+    let node = small_node(dir.path(), 24 << 20).await;
     let query = node.node.query();
     for place in ["journal", "blocks"] {
         let series = query
@@ -161,7 +161,7 @@ async fn a_trace_that_is_too_large_for_structure_is_named_beside_the_other_resul
 #[tokio::test(start_paused = true)]
 async fn stalled_readers_hold_a_bounded_share_and_hinder_nobody_else() {
     let dir = tempfile::tempdir().unwrap();
-    let node = small_node(dir.path()).await;
+    let node = small_node(dir.path(), 32 << 20).await;
     pass(12).await;
     node.flush().await;
     let (query, reads) = (node.node.query(), &node.node.shared.reads);

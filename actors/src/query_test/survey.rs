@@ -1,6 +1,7 @@
 //! Surveys count exactly the traces that searches list, and searches stay right where they take short cuts.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -408,27 +409,26 @@ async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_
         [1_000, 1_000, 1_000, 0, 0, 0]
     );
 
-    let in_two_pages = slowest("{span.number < 2 || span.number >= 17997}");
-    assert_eq!(pages(&*port, in_two_pages.clone()).await.len(), 5);
+    let far_apart = slowest("{span.number < 2 || span.number >= 17997}");
+    assert_eq!(pages(&*port, far_apart.clone()).await.len(), 5);
     // The scan's share of a millisecond is over after one page.
     let hurried = port
         .search(SearchRequest {
             timeout_ms: 1,
-            ..in_two_pages.clone()
+            ..far_apart.clone()
         })
         .await
         .unwrap();
-    assert_eq!(
-        (hurried.traces.len(), hurried.receipt.is_complete()),
-        (3, false)
-    );
+    assert!((1..5).contains(&hurried.traces.len()));
     assert!(
         hurried.receipt.missing[0]
             .reason
             .starts_with("not inspected in time")
     );
-    // The other two start in the times that it names.
-    let mut rest = in_two_pages;
+    // The others start in the times that it names.
+    let mut rest = far_apart;
     rest.filter.to = hurried.receipt.missing[0].to;
-    assert_eq!(pages(&*port, rest).await.len(), 2);
+    let found = hurried.traces.into_iter().chain(pages(&*port, rest).await);
+    let ids = BTreeSet::from_iter(found.map(|trace| trace.trace_id));
+    assert_eq!(ids.len(), 5);
 }

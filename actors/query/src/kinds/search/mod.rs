@@ -193,7 +193,11 @@ impl Coordinator {
         let (mut scattered, mut continued) = join(holders.ask(&round, deadline), continued).await;
         let stopped = loop {
             let known = progress.found.len();
-            let mut replies = scattered?.add_to(&mut receipt)?;
+            let mut replies = match scattered.and_then(|round| round.add_to(&mut receipt)) {
+                // The details of earlier rounds may hold the credit that this round needs.
+                Err(error) if known > 0 && error.code == "memory" => break Some(Gap::Memory),
+                replies => replies?,
+            };
             let fetched = continued
                 .replace_in(&mut replies, (self, &request), &mut receipt, deadline)
                 .await;

@@ -1,0 +1,5 @@
+//! Kept traces are written to pages, and reach the followers.
+
+mod misfiled;
+mod shipping;
+mod writing;
