@@ -78,7 +78,8 @@ async fn three_nodes_share_a_budget_and_weights_agree_with_the_exact_counts() {
         .await
         .unwrap()
         .losses;
-    let causes: Vec<&str> = losses.iter().map(|loss| loss.cause.as_str()).collect();
+    let mut causes: Vec<&str> = losses.iter().map(|loss| loss.cause.as_str()).collect();
+    causes.sort_unstable();
     assert_eq!(causes, ["healthy", "kept_bytes_per_day"]);
     stop(nodes).await;
 }

@@ -156,7 +156,7 @@ fn tonic_types_status(bytes: &[u8]) -> (i32, String) {
 #[tokio::test]
 async fn unreadable_requests_are_refused_permanently() {
     let node = Node::start(Fake::default()).await;
-    let zeros = vec![0; 32 << 20];
+    let zeros = vec![0; (64 << 20) + 1];
     type Headers = &'static [(&'static str, &'static str)];
     let cases: [(Headers, Vec<u8>, u16); 9] = [
         (&[], vec![], 415),
@@ -168,7 +168,7 @@ async fn unreadable_requests_are_refused_permanently() {
             400,
         ),
         (&[PROTOBUF, ("content-encoding", "gzip")], gzip(&zeros), 413),
-        (&[PROTOBUF], vec![0; (64 << 20) + 1], 413),
+        (&[PROTOBUF], zeros, 413),
         (&[JSON], b"{\"resourceSpans\":7}".to_vec(), 400),
         (&[JSON], b"{\"resourceSpans\":[".to_vec(), 400),
         (&[PROTOBUF, ("x-scope-orgid", "unknown")], vec![], 403),

@@ -145,6 +145,7 @@ mod tests {
     /// The number of 192 requests that pass at once, if there is room for ten.
     fn passing(line: &Line) -> usize {
         let passed = (0..192).map(|_| line.pass(|bytes| bytes < 10 * REQUEST_BYTES));
+        let passed = passed.map(tokio::task::unconstrained);
         passed.filter_map(FutureExt::now_or_never).count()
     }
 

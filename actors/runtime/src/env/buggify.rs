@@ -189,7 +189,7 @@ mod tests {
         let sites: BTreeSet<Site> = Site::ALL.into_iter().collect();
         let names: BTreeSet<&str> = Site::ALL.iter().map(|site| site.describe().0).collect();
         assert_eq!([sites.len(), names.len()], [Site::ALL.len(); 2]);
-        assert_eq!(Site::RunsEarly as usize + 1, Site::ALL.len());
+        assert_eq!(Site::PagingFails as usize + 1, Site::ALL.len());
     }
 
     #[test]

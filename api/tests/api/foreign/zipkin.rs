@@ -153,8 +153,13 @@ async fn the_translated_form_needs_credit() {
     let body = |count| json!([{"annotations": vec![json!({}); count]}]).to_string();
     assert_eq!(post(node.otlp_http, &[JSON], body(2_000)).await.status, 202);
     let answer = post(node.otlp_http, &[JSON], body(20_000)).await;
+    assert_eq!(answer.status, 413);
+    assert!(answer.text().contains("send smaller batches"), "{answer:?}");
+    let others = node.fake.pool.try_take(200 << 10).unwrap();
+    let answer = post(node.otlp_http, &[JSON], body(5_000)).await;
     assert_eq!(answer.status, 503);
     assert!(answer.text().contains("no memory is free"), "{answer:?}");
+    drop(others);
     assert_eq!((node.exported().len(), node.fake.pool.used()), (1, 0));
 }
 
