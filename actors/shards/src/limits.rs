@@ -179,6 +179,10 @@ pub const HISTORY_PAUSE_MS: (u64, u64) = (20, 1_000);
 pub const HISTORY_PAUSE_FACTOR: u32 = 4;
 /// The backlog of late spans, in percent of its bound, that ends this pause: exports would soon wait for the read.
 pub const HISTORY_HURRY_PERCENT: u64 = 25;
+/// The backlog from which no history is read, and the counts of that time are named as incomplete.
+pub const HISTORY_SHED_PERCENT: u64 = 50;
+/// Milliseconds for which that lasts: the interval at which SDKs export, and so the time between two waves of late spans.
+pub const HISTORY_SHED_MS: u64 = 5_000;
 /// Bytes of credit for each span that one history may have: 300,000 spans by default. A span takes up to 230 bytes there,
 /// and about as much again while its trace is related.
 pub const CREDIT_BYTES_PER_HISTORY_SPAN: u64 = 512;

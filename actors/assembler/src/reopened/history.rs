@@ -13,7 +13,7 @@ use crate::settings::CompiledSettings;
 /// The spans of a trace, each once, in about 110 bytes, and 60 more for each call.
 #[derive(Debug, Default)]
 pub struct History {
-    /// It may lack spans, because a node, a block or an archive could not be read.
+    /// It may lack spans, because a node, a block or an archive could not be read, or the node was overloaded.
     pub is_cut: bool,
     hashes: HashSet<u64, FixedState>,
     pub(super) edges: Edges,
@@ -94,7 +94,10 @@ impl History {
     pub(super) fn complete(&self, facts: &mut TraceFacts<'_>) {
         let (start, end) = self.extent.unwrap_or((facts.start, facts.end));
         (facts.start, facts.end) = (facts.start.min(start), facts.end.max(end));
-        (facts.span_count, facts.bytes) = (self.counts().0, facts.bytes.max(self.bytes));
+        // Without all spans, the count of the verdict and the entry may have repeated ones, but lacks none.
+        let least = if self.is_cut { facts.span_count } else { 0 };
+        facts.span_count = self.counts().0.max(least);
+        facts.bytes = facts.bytes.max(self.bytes);
         facts.error |= self.errors > 0;
         facts.upstream = Upstream::of_trace(facts.upstream, self.upstream);
     }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::{Lack, Reading};
 use crate::limits::{
     HISTORY_FREE_BYTES, HISTORY_HURRY_PERCENT, HISTORY_PAUSE_FACTOR, HISTORY_PAUSE_MS,
-    HISTORY_SCAN_BYTES,
+    HISTORY_SCAN_BYTES, HISTORY_SHED_MS, HISTORY_SHED_PERCENT,
 };
 
 type Answer = Vec<Reading>;
@@ -29,16 +29,38 @@ pub(crate) struct LocalReader {
     asked: Mutex<Vec<(Vec<Reading>, oneshot::Sender<Answer>)>>,
     /// Locked during a read, which serves all shards that wait when it starts. Holds the time that the last one took.
     turn: tokio::sync::Mutex<Duration>,
+    shed_at: Mutex<Option<Instant>>,
 }
 
 impl LocalReader {
+    /// Gives the histories up if the backlog of late spans has lately been too large. Each late request makes the node read
+    /// all earlier requests of its traces, and the delay makes further spans late, until nearly all are.
+    pub(super) fn shed<'a>(
+        &self,
+        backlog_percent: u64,
+        wanted: impl Iterator<Item = &'a mut Reading>,
+    ) -> bool {
+        let mut shed_at = self.shed_at.lock();
+        if backlog_percent >= HISTORY_SHED_PERCENT {
+            *shed_at = Some(Instant::now());
+        }
+        let sheds = shed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(HISTORY_SHED_MS));
+        if sheds {
+            wanted.for_each(|reading| reading.note(Lack::Room));
+        }
+        sheds
+    }
+
     /// Reads for all waiting shards, or waits for another call that does.
     pub(super) async fn read(
         &self,
         shared: &Arc<Shared>,
         cluster: &dyn StoredTraces,
-        wanted: Vec<Reading>,
+        mut wanted: Vec<Reading>,
     ) -> Answer {
+        if self.shed(shared.late_backlog_percent(), wanted.iter_mut()) {
+            return wanted;
+        }
         let (reply, mut answer) = oneshot::channel();
         self.asked.lock().push((wanted, reply));
         let mut took = tokio::select! {
@@ -52,14 +74,17 @@ impl LocalReader {
             tokio::time::sleep(least).await;
         }
         let (asked, began) = (std::mem::take(&mut *self.asked.lock()), Instant::now());
+        let (mut lists, replies): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
+        let is_shed = self.shed(shared.late_backlog_percent(), lists.iter_mut().flatten());
         let (node, has_peers, moved_before) = (
             Arc::clone(shared),
             !cluster.is_alone(),
             cluster.moved_before(),
         );
         let read = move || {
-            let (mut lists, replies): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
-            Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before);
+            if !is_shed {
+                Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before);
+            }
             for (list, reply) in lists.into_iter().zip(replies) {
                 let _ = reply.send(list);
             }

@@ -37,7 +37,7 @@ enum Lack {
     Spans,
     /// There was no credit for all spans.
     Credit,
-    /// The trace has more spans than a history may have.
+    /// The trace has more spans than a history may have, or the node is overloaded.
     Room,
 }
 
@@ -321,6 +321,7 @@ mod tests {
     use spandrel_test_spans::{encoded, without_resource};
 
     use super::*;
+    use crate::limits::{HISTORY_SHED_MS, HISTORY_SHED_PERCENT};
 
     const MOST_SPANS: u32 = 100;
 
@@ -371,6 +372,23 @@ mod tests {
                 (MOST_SPANS, lack)
             );
             assert_eq!(pool.used(), reading.history.memory_bytes() as u64);
+        }
+    }
+
+    /// An overloaded node read the earlier requests of each late span, and fell to a tenth of its throughput.
+    #[tokio::test(start_paused = true)]
+    async fn histories_are_given_up_until_the_backlog_has_long_been_small() {
+        let reader = LocalReader::default();
+        for (after_ms, percent, lack) in [
+            (0, HISTORY_SHED_PERCENT - 1, Lack::Nothing),
+            (0, HISTORY_SHED_PERCENT, Lack::Room),
+            (HISTORY_SHED_MS - 1, 0, Lack::Room),
+            (1, 0, Lack::Nothing),
+        ] {
+            tokio::time::advance(Duration::from_millis(after_ms)).await;
+            let mut reading = read(0, &CreditPool::new(0));
+            reader.shed(percent, std::iter::once(&mut reading));
+            assert_eq!(reading.lack, lack);
         }
     }
 
