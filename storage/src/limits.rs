@@ -33,8 +33,9 @@ pub const FRAME_CHUNK_BYTES: usize = 16_300;
 pub const CHECKPOINT_CHUNK_BYTES: usize = 65_000;
 /// Most bytes of one shard's checkpoint.
 pub const MAX_CHECKPOINT_BYTES: usize = 256 << 20;
-/// Entries in a chunk of a sealed verdict index: about 10 bytes each, so that a chunk stays under 16 KiB.
-pub const VERDICT_INDEX_CHUNK_ENTRIES: usize = 1_500;
+/// Entries in a chunk of a sealed verdict index: about 10 bytes each, so that two chunks share a page of 4 KiB. Each late
+/// trace reads and decodes a chunk.
+pub const VERDICT_INDEX_CHUNK_ENTRIES: usize = 180;
 /// Entries in a chunk of a sealed location index: about 4 bytes each; a lookup decodes one chunk.
 pub const LOCATION_CHUNK_ENTRIES: usize = 1_024;
 /// Most frames that one call of [`crate::journal::Journal::frames_after`] returns.
@@ -60,8 +61,6 @@ pub const REWRITE_CHUNK_BYTES: usize = 1 << 20;
 pub const SALVAGE_WINDOW_BYTES: usize = 4 << 20;
 /// Bytes of recovered frames that are written in one transaction: redb holds about as much in memory.
 pub const SALVAGE_COMMIT_BYTES: usize = 8 << 20;
-/// Decoded records of verdicts that a reader keeps for its next lookups: 250 KB each at most.
-pub const MAX_DECODED_VERDICT_RECORDS: usize = 8;
 /// Bytes of the page cache of the counts. Saves touch few pages, and the system caches the file for queries.
 pub const COUNTS_CACHE_BYTES: usize = 2 << 20;
 /// Bytes of a sheet of counts, compressed or not. Within the bounds of its rows it has less.

@@ -270,16 +270,13 @@ proptest! {
                 }
             }
         }
-        let mut reader = journal.verdict_reader();
         for ((shard, tenant, trace), verdict) in &newest {
-            let found = reader.up_to(ShardId(*shard), tenant, *trace, Lsn(u64::MAX)).unwrap();
-            prop_assert_eq!(found.as_ref(), Some(verdict));
             prop_assert!(journal.maybe_decided(ShardId(*shard), tenant, *trace));
             let found = journal.verdict(ShardId(*shard), tenant, *trace).unwrap();
             prop_assert_eq!(found.as_ref(), Some(verdict));
-            let all = Vec::from_iter((1..=16).map(|byte| TraceId([byte; 16])));
-            let found = reader.of_all(ShardId(*shard), tenant, &all, Lsn(u64::MAX)).unwrap();
-            for (trace, found) in all.into_iter().zip(&found) {
+            let all = Vec::from_iter((1..=16).chain([3]).map(|byte| (TraceId([byte; 16]), Lsn(u64::MAX))));
+            let found = journal.verdicts_up_to(ShardId(*shard), tenant, &all).unwrap();
+            for ((trace, _), found) in all.into_iter().zip(&found) {
                 prop_assert_eq!(found.as_ref().map(|(found, _)| found), newest.get(&(*shard, tenant.clone(), trace)));
             }
         }

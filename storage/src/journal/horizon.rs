@@ -1,16 +1,12 @@
 //! Looks up verdicts: the decisions about traces, which are known as long as the journal holds their slices.
 
-use std::collections::VecDeque;
-
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
 
-use super::error::{Corruption, JournalError};
+use super::error::{Corruption, InvalidFrame, JournalError};
 use super::frame::Frame;
 use super::journal::Journal;
-use super::record::FrameId;
 use super::slice::verdict_index::trace_hash;
-use crate::limits::MAX_DECODED_VERDICT_RECORDS;
 
 impl Journal {
     /// Whether the trace may have a verdict. Reads only memory, one cache line per slice. Never returns false for a
@@ -54,134 +50,80 @@ impl Journal {
         trace: TraceId,
         last: Lsn,
     ) -> Result<Option<VerdictRecord>, JournalError> {
-        self.verdict_reader().up_to(shard, tenant, trace, last)
+        let found = self.verdicts_up_to(shard, tenant, &[(trace, last)])?;
+        Ok(found.into_iter().flatten().next().map(|(found, _)| found))
     }
 
-    /// A reader for the verdicts about many traces.
-    #[must_use]
-    pub fn verdict_reader(&self) -> VerdictReader<'_> {
-        VerdictReader {
-            journal: self,
-            decoded: VecDeque::new(),
-        }
-    }
-}
-
-/// Looks up verdicts, and keeps the records that it decoded last. A record has up to a thousand verdicts in columns,
-/// which are decoded together, and traces that began together are decided in the same few records.
-pub struct VerdictReader<'a> {
-    journal: &'a Journal,
-    /// The frame, the number of the record in it, and its verdicts; the oldest first.
-    decoded: VecDeque<(FrameId, usize, Vec<VerdictRecord>)>,
-}
-
-impl VerdictReader<'_> {
-    /// As [`Journal::verdict_up_to`].
+    /// The same for each of some traces, with the first commit of the newest slice that has or repeats the verdict. Each
+    /// record is read once: traces that began together are decided in the same few records.
     ///
     /// # Errors
-    /// As [`Journal::verdict`].
-    pub fn up_to(
-        &mut self,
+    /// As [`Self::verdict`].
+    pub fn verdicts_up_to(
+        &self,
         shard: ShardId,
         tenant: &TenantId,
-        trace: TraceId,
-        last: Lsn,
-    ) -> Result<Option<VerdictRecord>, JournalError> {
-        let found = self.with_time(shard, tenant, trace, last)?;
-        Ok(found.map(|(verdict, _)| verdict))
-    }
-
-    /// The same verdict, with the first commit of the newest slice that has or repeats it.
-    ///
-    /// # Errors
-    /// As [`Journal::verdict`].
-    pub fn with_time(
-        &mut self,
-        shard: ShardId,
-        tenant: &TenantId,
-        trace: TraceId,
-        last: Lsn,
-    ) -> Result<Option<(VerdictRecord, UnixNanos)>, JournalError> {
-        Ok(self.of_all(shard, tenant, &[trace], last)?.pop().flatten())
-    }
-
-    /// The same for each of some traces. It decodes each record once, however often their verdicts were repeated.
-    ///
-    /// # Errors
-    /// As [`Journal::verdict`].
-    pub fn of_all(
-        &mut self,
-        shard: ShardId,
-        tenant: &TenantId,
-        traces: &[TraceId],
-        last: Lsn,
+        traces: &[(TraceId, Lsn)],
     ) -> Result<Vec<Option<(VerdictRecord, UnixNanos)>>, JournalError> {
-        let journal = self.journal;
-        // The journal may contain a repeated verdict after newer ones, so the newest is the one with the highest
-        // `input_lsn`.
         let mut all: Vec<Option<(VerdictRecord, UnixNanos)>> = vec![None; traces.len()];
-        for slice in journal.held_slices().iter().rev() {
+        for slice in self.held_slices().iter().rev() {
             let mut places = Vec::new();
-            for (number, trace) in traces.iter().enumerate() {
+            for (number, (trace, _)) in traces.iter().enumerate() {
                 let positions = slice.verdict_positions(shard, slice.hash(shard, tenant, *trace));
                 let positions = positions.map_err(|error| error.during("look a verdict up"))?;
-                places.extend(positions.into_iter().map(|position| (position, number)));
+                places.extend(positions.into_iter().map(|(id, index)| (id, index, number)));
             }
             places.sort_unstable();
-            for ((id, index), number) in places.into_iter().rev() {
-                let (Some(trace), Some(newest)) = (traces.get(number), all.get_mut(number)) else {
-                    continue;
-                };
-                let frame = match journal.frame(id) {
+            for places in places.chunk_by(|one, next| one.0 == next.0).rev() {
+                let id = places[0].0;
+                let frame = match self.frame(id) {
                     Err(JournalError::Gone { .. }) => continue,
                     read => read?,
                 };
-                let Some((record, index)) = frame.locate_verdict(index as usize) else {
-                    continue;
-                };
-                let head = frame.records()[record];
-                if head.shard != shard || head.lsn > last || journal.is_discarded(shard, head.lsn) {
-                    continue;
-                }
-                let verdicts = self
-                    .decoded(id, &frame, record)
-                    .map_err(|error| Corruption {
-                        slice: slice.id,
-                        frame: Some(id),
-                        lost: Vec::new(),
-                        reason: error.to_string(),
-                    })?;
-                let known = newest.as_ref().map(|(newest, _)| newest.input_lsn);
-                let found = verdicts.get(index).filter(|verdict| {
-                    verdict.tenant == *tenant
-                        && verdict.trace_id == *trace
-                        && known < Some(verdict.input_lsn)
+                let places = places.iter().filter_map(|(_, index, number)| {
+                    let (record, index) = frame.locate_verdict(*index as usize)?;
+                    let head = frame.records()[record];
+                    let counts = head.shard == shard
+                        && head.lsn <= traces[*number].1
+                        && !self.is_discarded(shard, head.lsn);
+                    counts.then_some((record, index, *number))
                 });
-                let dated = |it: &VerdictRecord| (it.clone(), slice.state.read().first_commit);
-                *newest = found.map(dated).or(newest.take());
+                let found = verdicts_at(&frame, &Vec::from_iter(places));
+                let found = found.map_err(|error| Corruption {
+                    slice: slice.id,
+                    frame: Some(id),
+                    lost: Vec::new(),
+                    reason: error.to_string(),
+                })?;
+                let first_commit = slice.state.read().first_commit;
+                for (number, verdict) in found.into_iter().rev() {
+                    // The journal may contain a repeated verdict after newer ones, so the newest is the one with the
+                    // highest `input_lsn`.
+                    let known = all[number].as_ref().map(|(known, _)| known.input_lsn);
+                    let is_own = verdict.tenant == *tenant && verdict.trace_id == traces[number].0;
+                    if is_own && known < Some(verdict.input_lsn) {
+                        all[number] = Some((verdict, first_commit));
+                    }
+                }
             }
         }
         Ok(all)
     }
+}
 
-    fn decoded(
-        &mut self,
-        id: FrameId,
-        frame: &Frame,
-        record: usize,
-    ) -> Result<&[VerdictRecord], JournalError> {
-        let mut kept = self.decoded.iter();
-        let place = match kept.position(|kept| (kept.0, kept.1) == (id, record)) {
-            Some(place) => place,
-            None => {
-                let verdicts = frame.verdicts(record)?;
-                if self.decoded.len() == MAX_DECODED_VERDICT_RECORDS {
-                    self.decoded.pop_front();
-                }
-                self.decoded.push_back((id, record, verdicts));
-                self.decoded.len() - 1
-            }
-        };
-        Ok(&self.decoded[place].2)
+/// The verdicts at sorted places of a frame. A place is a record, an index in the record, and a number to return.
+fn verdicts_at(
+    frame: &Frame,
+    places: &[(usize, usize, usize)],
+) -> Result<Vec<(usize, VerdictRecord)>, InvalidFrame> {
+    let mut found = Vec::with_capacity(places.len());
+    for places in places.chunk_by(|one, next| one.0 == next.0) {
+        let is_wanted = |index| places.binary_search_by_key(&index, |it| it.1).is_ok();
+        let verdicts = frame.some_verdicts(places[0].0, is_wanted)?;
+        // Traces with the same hash ask for the same place.
+        for (askers, verdict) in places.chunk_by(|one, next| one.1 == next.1).zip(verdicts) {
+            found.extend(askers.iter().map(|asker| (asker.2, verdict.clone())));
+        }
     }
+    Ok(found)
 }

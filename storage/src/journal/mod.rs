@@ -43,7 +43,6 @@ pub use frame::filters::FoundFrame;
 pub use frame::scan::FrameScan;
 pub use frame::sent::SentFrame;
 pub use frame::{Frame, FrameSpan};
-pub use horizon::VerdictReader;
 pub use journal::Journal;
 pub use options::JournalOptions;
 pub use record::{FrameId, LsnRange, RecordHead, RecordKind, SliceInfo};

@@ -20,10 +20,10 @@ use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::Verdict;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_storage::block::{BlockError, BlockInfo, BlockRewrite, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
-use spandrel_storage::journal::{Journal, VerdictReader};
+use spandrel_storage::journal::Journal;
 use spandrel_storage::values::ValueIndex;
 
 use crate::limits::SHARED_JOURNAL_PERCENT;
@@ -252,21 +252,48 @@ impl Storage {
             .shard(self.router.hash(self.router.tenant_seed(tenant), trace_id))
     }
 
-    /// The decision on a trace, by journal and blocks. Reads from the disk.
-    pub fn earlier_decision(
+    /// The newest verdict about each trace up to a record, and when it was written. A verdict that cannot be read fails
+    /// no other. Reads from the disk.
+    pub fn verdicts_up_to(
         &self,
-        verdicts: &mut VerdictReader<'_>,
-        (shard, tenant, trace_id): (ShardId, &TenantId, TraceId),
+        (shard, tenant): (ShardId, &TenantId),
+        traces: &[(TraceId, Lsn)],
+    ) -> Vec<Result<Option<(VerdictRecord, UnixNanos)>, Unreadable>> {
+        match self.journal.verdicts_up_to(shard, tenant, traces) {
+            Ok(found) => found.into_iter().map(Ok).collect(),
+            Err(_) if traces.len() > 1 => {
+                let alone = |trace| self.verdicts_up_to((shard, tenant), trace);
+                traces.chunks(1).flat_map(alone).collect()
+            }
+            Err(error) => vec![Err(Unreadable {
+                is_damage: error.class() == ErrorClass::Corrupt,
+                reason: error.to_string(),
+            })],
+        }
+    }
+
+    /// The decision on each trace, by journal and blocks. Reads from the disk.
+    pub fn earlier_decisions(
+        &self,
+        (shard, tenant): (ShardId, &TenantId),
+        traces: impl Iterator<Item = TraceId>,
         now: UnixNanos,
-    ) -> Result<Option<EarlierVerdict>, Unreadable> {
-        let found = verdicts.with_time(shard, tenant, trace_id, Lsn(u64::MAX));
-        let found = found.map_err(|error| Unreadable {
-            is_damage: error.class() == ErrorClass::Corrupt,
-            reason: error.to_string(),
-        });
-        let Some((record, written_at)) = found? else {
-            return Ok(None);
-        };
+    ) -> Vec<Result<Option<EarlierVerdict>, Unreadable>> {
+        let traces = Vec::from_iter(traces.map(|id| (id, Lsn(u64::MAX))));
+        let found = self.verdicts_up_to((shard, tenant), &traces).into_iter();
+        let decision = |found| self.decision(shard, found, now);
+        found
+            .map(|found| found?.map(decision).transpose())
+            .collect()
+    }
+
+    fn decision(
+        &self,
+        shard: ShardId,
+        (record, written_at): (VerdictRecord, UnixNanos),
+        now: UnixNanos,
+    ) -> Result<EarlierVerdict, Unreadable> {
+        let (tenant, trace_id) = (&record.tenant, record.trace_id);
         let is_here = match record.verdict {
             Verdict::Drop => true,
             Verdict::Keep => {
@@ -276,11 +303,11 @@ impl Storage {
             }
         };
         let is_fading = self.may_be_trimmed_elsewhere(written_at.max(record.decided_at), now);
-        Ok(Some(EarlierVerdict {
+        Ok(EarlierVerdict {
             record,
             is_here,
             is_fading,
-        }))
+        })
     }
 
     /// Whether another replica may have deleted a record of this time. Each trims its own journal, by the window or by size.

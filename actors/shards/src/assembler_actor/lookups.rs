@@ -130,12 +130,16 @@ impl AssemblerState {
 
 /// Reads the earlier verdicts. While the disk cannot be read, a trace waits: a new decision could drop it although it
 /// was kept. A damaged verdict is lost.
-fn read(shared: &Shared, shard: ShardId, batch: Vec<Trace>, logs: bool) -> LookedUp {
+fn read(shared: &Shared, shard: ShardId, mut batch: Vec<Trace>, logs: bool) -> LookedUp {
     let (storage, mut results) = (&shared.storage, LookedUp::default());
-    let mut verdicts = storage.journal.verdict_reader();
-    for (tenant, trace_id) in batch {
-        match storage.earlier_decision(&mut verdicts, (shard, &tenant, trace_id), shared.env.now())
-        {
+    batch.sort_by(|one, other| one.0.cmp(&other.0));
+    let of_tenants = batch.chunk_by(|one, next| one.0 == next.0);
+    let found = Vec::from_iter(of_tenants.flat_map(|traces| {
+        let ids = traces.iter().map(|(_, id)| *id);
+        storage.earlier_decisions((shard, &traces[0].0), ids, shared.env.now())
+    }));
+    for ((tenant, trace_id), found) in batch.into_iter().zip(found) {
+        match found {
             Ok(found) => results.answers.push((tenant, trace_id, found)),
             Err(error) if error.is_damage => {
                 tracing::error!(%error, trace = %trace_id, "verdict damaged, deciding the trace again");

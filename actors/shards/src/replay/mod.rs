@@ -79,14 +79,12 @@ impl VerdictHistory for ReplayDecided<'_> {
         if last_input.is_none() && !journal.maybe_decided(shard, tenant, trace_id) {
             return PriorVerdict::None;
         }
-        match self.shared.storage.earlier_decision(
-            &mut journal.verdict_reader(),
-            (shard, tenant, trace_id),
-            self.shared.env.now(),
-        ) {
-            Ok(Some(earlier)) => PriorVerdict::Decided(Box::new(earlier)),
+        let (storage, now) = (&self.shared.storage, self.shared.env.now());
+        let mut found = storage.earlier_decisions((shard, tenant), [trace_id].into_iter(), now);
+        match found.pop() {
+            Some(Ok(Some(earlier))) => PriorVerdict::Decided(Box::new(earlier)),
             // The actor asks again until the verdict can be read.
-            Err(error) if !error.is_damage => PriorVerdict::Ask,
+            Some(Err(error)) if !error.is_damage => PriorVerdict::Ask,
             _ => PriorVerdict::None,
         }
     }

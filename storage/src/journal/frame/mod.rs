@@ -173,27 +173,33 @@ impl Frame {
     /// [`JournalError::NoSuchRecord`] when the record has no verdicts, [`JournalError::Invalid`] when they are
     /// malformed.
     pub fn verdicts(&self, record: usize) -> Result<Vec<VerdictRecord>, JournalError> {
-        let Some(Body::Verdicts { groups, bytes }) = self.bodies.get(record) else {
+        let Some(Body::Verdicts { .. }) = self.bodies.get(record) else {
             return Err(JournalError::NoSuchRecord {
                 wanted: "verdicts",
                 record,
             });
         };
-        Ok(self.decode_verdicts(groups, *bytes)?)
+        Ok(self.some_verdicts(record, |_| true)?)
     }
 
-    fn decode_verdicts(
+    /// The verdicts of a record that are wanted by their index in the record; none for records of other kinds.
+    pub(crate) fn some_verdicts(
         &self,
-        groups: &[(TenantId, usize)],
-        bytes: Slice,
+        record: usize,
+        is_wanted: impl Fn(usize) -> bool,
     ) -> Result<Vec<VerdictRecord>, InvalidFrame> {
+        let (mut verdicts, mut first) = (Vec::new(), 0);
+        let Some(Body::Verdicts { groups, bytes }) = self.bodies.get(record) else {
+            return Ok(verdicts);
+        };
         let mut reader = Wire::new(bytes.of(&self.raw));
-        let mut verdicts = Vec::new();
         for (tenant, count) in groups {
-            let group = verdict_codec::decode(&mut reader, tenant, *count);
+            let is_wanted = |place| is_wanted(first + place);
+            let group = verdict_codec::decode(&mut reader, tenant, *count, is_wanted);
             verdicts.append(&mut group.ok_or(InvalidFrame {
                 reason: "its verdicts do not follow the format",
             })?);
+            first += count;
         }
         Ok(verdicts)
     }
@@ -216,11 +222,8 @@ impl Frame {
     /// The traces of the frame's verdicts, in the order of [`Self::locate_verdict`].
     pub(crate) fn verdict_keys(&self) -> Result<Vec<VerdictKey>, InvalidFrame> {
         let mut keys = Vec::new();
-        for (head, body) in self.heads.iter().zip(&self.bodies) {
-            let Body::Verdicts { groups, bytes } = body else {
-                continue;
-            };
-            let verdicts = self.decode_verdicts(groups, *bytes)?;
+        for (record, head) in self.heads.iter().enumerate() {
+            let verdicts = self.some_verdicts(record, |_| true)?;
             keys.extend(
                 verdicts
                     .iter()

@@ -84,73 +84,159 @@ fn put_references(record: &VerdictRecord, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads `count` records of `tenant`.
+/// Reads past `count` records of `tenant`, and returns the wanted ones. Skipping a record costs far less than building it.
 pub(crate) fn decode(
     reader: &mut Wire<'_>,
     tenant: &TenantId,
     count: usize,
+    is_wanted: impl Fn(usize) -> bool,
 ) -> Option<Vec<VerdictRecord>> {
     if count.checked_mul(MIN_RECORD_BYTES)? > reader.remaining() {
         return None;
     }
-    let mut records = Vec::with_capacity(count);
-    for _ in 0..count {
-        records.push(empty(tenant, TraceId(reader.array()?)));
-    }
-    for record in &mut records {
+    let places = Vec::from_iter((0..count).filter(|place| is_wanted(*place)));
+    let mut columns = Columns {
+        records: vec![empty(tenant); places.len()],
+        places,
+        count,
+        reader,
+    };
+    let bytes =
+        |each: usize| move |reader: &mut Wire<'_>, count| reader.take(each * count).map(drop);
+    columns.read(bytes(16), |reader, record| {
+        reader.array().map(|id| record.trace_id = TraceId(id))
+    })?;
+    columns.read(bytes(1), |reader, record| {
         let shape = reader.byte()?;
         record.verdict = match shape & 1 {
             0 => Verdict::Drop,
             _ => Verdict::Keep,
         };
-        record.trigger = Trigger::from_number(shape >> 1)?;
-    }
-    for record in &mut records {
-        record.pressure = reader.byte()?;
-    }
-    for record in &mut records {
-        record.policy_version = reader.varint_u32()?;
-    }
-    for record in &mut records {
+        Trigger::from_number(shape >> 1).map(|trigger| record.trigger = trigger)
+    })?;
+    columns.read(bytes(1), |reader, record| {
+        reader.byte().map(|level| record.pressure = level)
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        reader
+            .varint_u32()
+            .map(|version| record.policy_version = version)
+    })?;
+    columns.read(skip_varints, |reader, record| {
         record.policy = u16::try_from(reader.fitting_varint()?).ok()?;
-    }
-    for record in &mut records {
-        record.votes = reader.varint_wide()?;
-    }
-    for record in &mut records {
-        record.probability = reader.fitting_varint()?;
-    }
-    for record in &mut records {
-        record.limiters = read_limiters(reader)?;
-    }
-    let mut previous = 0;
-    for record in &mut records {
-        previous = reader.difference(previous)?;
-        record.decided_at = UnixNanos(previous);
-    }
-    let mut previous = 0;
-    for record in &mut records {
-        previous = reader.difference(previous)?;
-        record.bucket = Bucket(u32::try_from(previous).ok()?);
-    }
-    let lowest = reader.fitting_varint()?;
-    for record in &mut records {
+        Some(())
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        reader.varint_wide().map(|votes| record.votes = votes)
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        reader
+            .fitting_varint()
+            .map(|chance| record.probability = chance)
+    })?;
+    columns.read(skip_limiters, |reader, record| {
+        read_limiters(reader).map(|limiters| record.limiters = limiters)
+    })?;
+    columns.read_differences(|time, record| {
+        record.decided_at = UnixNanos(time);
+        Some(())
+    })?;
+    columns.read_differences(|bucket, record| {
+        record.bucket = Bucket(u32::try_from(bucket).ok()?);
+        Some(())
+    })?;
+    let lowest = columns.reader.fitting_varint()?;
+    columns.read(skip_varints, |reader, record| {
         record.input_lsn = Lsn(lowest.checked_add(reader.fitting_varint()?)?);
+        Some(())
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        record.start = UnixNanos(record.decided_at.0.wrapping_sub(reader.difference(0)?));
+        Some(())
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        reader
+            .difference(record.start.0)
+            .map(|end| record.end = UnixNanos(end))
+    })?;
+    columns.read(skip_varints, |reader, record| {
+        reader.varint_u32().map(|spans| record.span_count = spans)
+    })?;
+    columns.read(skip_references, |reader, record| {
+        read_references(reader, record.input_lsn).map(|lsns| record.references = lsns)
+    })?;
+    Some(columns.records)
+}
+
+/// Fills the wanted records, a column at a time.
+struct Columns<'r, 'a> {
+    reader: &'r mut Wire<'a>,
+    /// The values in each column.
+    count: usize,
+    /// The place of each wanted record in a column, ascending.
+    places: Vec<usize>,
+    records: Vec<VerdictRecord>,
+}
+
+impl Columns<'_, '_> {
+    /// Reads the next column. `skip` passes a number of values.
+    fn read(
+        &mut self,
+        skip: impl Fn(&mut Wire<'_>, usize) -> Option<()>,
+        read: impl Fn(&mut Wire<'_>, &mut VerdictRecord) -> Option<()>,
+    ) -> Option<()> {
+        let mut next = 0;
+        for (place, record) in self.places.iter().zip(&mut self.records) {
+            skip(self.reader, place - next)?;
+            read(self.reader, record)?;
+            next = place + 1;
+        }
+        skip(self.reader, self.count - next)
     }
-    for record in &mut records {
-        let age = reader.difference(0)?;
-        record.start = UnixNanos(record.decided_at.0.wrapping_sub(age));
+
+    /// Reads a column in which each value is given by its difference from the value before.
+    fn read_differences(
+        &mut self,
+        store: impl Fn(u64, &mut VerdictRecord) -> Option<()>,
+    ) -> Option<()> {
+        let (mut next, mut value) = (0, 0);
+        for (place, record) in self.places.iter().zip(&mut self.records) {
+            value = (next..=*place).try_fold(value, |before, _| self.reader.difference(before))?;
+            store(value, record)?;
+            next = place + 1;
+        }
+        skip_varints(self.reader, self.count - next)
     }
-    for record in &mut records {
-        record.end = UnixNanos(reader.difference(record.start.0)?);
+}
+
+/// Each varint ends with its only byte below 128, and takes a byte at least.
+fn skip_varints(reader: &mut Wire<'_>, mut count: usize) -> Option<()> {
+    while count > 0 {
+        count = reader
+            .take(count)?
+            .iter()
+            .filter(|byte| **byte >= 0x80)
+            .count();
     }
-    for record in &mut records {
-        record.span_count = reader.varint_u32()?;
+    Some(())
+}
+
+fn skip_limiters(reader: &mut Wire<'_>, count: usize) -> Option<()> {
+    for _ in 0..count {
+        for _ in 0..reader.count(2)? {
+            reader.byte()?;
+            reader.fitting_varint()?;
+        }
     }
-    for record in &mut records {
-        record.references = read_references(reader, record.input_lsn)?;
+    Some(())
+}
+
+fn skip_references(reader: &mut Wire<'_>, count: usize) -> Option<()> {
+    for _ in 0..count {
+        let references = reader.count(1)?;
+        skip_varints(reader, references)?;
     }
-    Some(records)
+    Some(())
 }
 
 fn read_limiters(reader: &mut Wire<'_>) -> Option<SmallVec<[LimiterReading; 2]>> {
@@ -176,10 +262,10 @@ fn read_references(reader: &mut Wire<'_>, input_lsn: Lsn) -> Option<SmallVec<[Ls
         .collect()
 }
 
-fn empty(tenant: &TenantId, trace_id: TraceId) -> VerdictRecord {
+fn empty(tenant: &TenantId) -> VerdictRecord {
     VerdictRecord {
         tenant: tenant.clone(),
-        trace_id,
+        trace_id: TraceId([0; 16]),
         verdict: Verdict::Drop,
         trigger: Trigger::Idle,
         pressure: 0,
@@ -195,5 +281,54 @@ fn empty(tenant: &TenantId, trace_id: TraceId) -> VerdictRecord {
         end: UnixNanos::default(),
         span_count: 0,
         references: SmallVec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// A record with numbers of all lengths.
+    #[allow(clippy::cast_possible_truncation, reason = "any bits will do")]
+    fn record(seed: u64) -> VerdictRecord {
+        let number = |column: u32| seed.rotate_left(column * 7) >> (seed.rotate_right(column) % 64);
+        let reading = |limiter: u8| LimiterReading {
+            limiter: limiter * 80,
+            level: number(limiter.into()),
+        };
+        VerdictRecord {
+            trace_id: TraceId(u128::from(seed).to_be_bytes()),
+            pressure: number(1) as u8,
+            policy_version: number(2) as u32,
+            policy: number(3) as u16,
+            votes: u128::from(number(4)) * u128::from(number(5)),
+            probability: number(6),
+            limiters: (0..(seed % 4) as u8).map(reading).collect(),
+            decided_at: UnixNanos(number(7)),
+            bucket: Bucket(number(8) as u32),
+            input_lsn: Lsn(number(9)),
+            start: UnixNanos(number(10)),
+            end: UnixNanos(number(11)),
+            span_count: number(12) as u32,
+            references: (0..(seed % 7) as u32).map(number).map(Lsn).collect(),
+            ..empty(&TenantId::default())
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_choice_of_records_is_read_as_it_was_written(chosen in vec(any::<(u64, bool)>(), 0..30)) {
+            let records = Vec::from_iter(chosen.iter().map(|(seed, _)| record(*seed)));
+            let mut bytes = Vec::new();
+            encode(&Vec::from_iter(&records), &mut bytes);
+            let mut reader = Wire::new(&bytes);
+            let read = decode(&mut reader, &TenantId::default(), records.len(), |at| chosen[at].1);
+            let wanted = chosen.iter().filter(|it| it.1).map(|(seed, _)| record(*seed));
+            prop_assert_eq!(read, Some(wanted.collect()));
+            prop_assert_eq!(reader.remaining(), 0);
+        }
     }
 }

@@ -387,10 +387,8 @@ impl Store {
                 .copied()
                 .filter(|id| journal.maybe_decided(shard, &self.tenant, *id)),
         );
-        let verdicts = match journal
-            .verdict_reader()
-            .of_all(shard, &self.tenant, &ids, last)
-        {
+        let asked = Vec::from_iter(ids.iter().map(|id| (*id, last)));
+        let verdicts = match journal.verdicts_up_to(shard, &self.tenant, &asked) {
             Ok(verdicts) => verdicts,
             // One damaged frame must not make all traces look dropped.
             Err(_) if ids.len() > 1 => {

@@ -205,42 +205,39 @@ impl<'a> Read<'a> {
 
     /// Adds the records of each trace's drop to its references, and returns all of these.
     fn list_records(&mut self) -> BTreeSet<(ShardId, Lsn)> {
-        let (journal, mut records) = (&self.shared.storage.journal, BTreeSet::new());
-        let mut verdicts = journal.verdict_reader();
-        let mut all = Vec::from_iter(self.traces.values_mut().flat_map(BTreeMap::values_mut));
-        // The traces of a late record were mostly decided in one record too, which the reader then decodes once.
-        all.sort_unstable_by_key(|reading| (reading.shard, reading.request.before));
-        for one in all {
-            let request = &mut one.request;
-            let (tenant, id, last) = (
-                &request.tenant,
-                request.trace_id,
-                Lsn(request.before.0.saturating_sub(1)),
-            );
-            let is_asked =
-                request.reach != Reach::Entry && journal.maybe_decided(one.shard, tenant, id);
-            let found = if is_asked {
-                verdicts.with_time(one.shard, tenant, id, last)
-            } else {
-                Ok(None)
-            };
-            match found {
-                Ok(Some((verdict, _))) => {
-                    one.expected = verdict.span_count;
-                    if self.has_peers && may_miss_spans(&verdict, request.before) {
-                        one.lack = Lack::Spans;
+        let (storage, mut records) = (&self.shared.storage, BTreeSet::new());
+        for (tenant, traces) in &mut self.traces {
+            let mut all = Vec::from_iter(traces.values_mut());
+            all.sort_by_key(|one| one.shard);
+            for of_shard in all.chunk_by_mut(|one, next| one.shard == next.shard) {
+                let shard = of_shard[0].shard;
+                let asked = of_shard.iter().map(|one| &one.request);
+                let asked = asked.filter(|request| request.reach != Reach::Entry);
+                let asked = asked.map(|it| (it.trace_id, Lsn(it.before.0.saturating_sub(1))));
+                let asked = Vec::from_iter(asked);
+                let mut found = storage.verdicts_up_to((shard, tenant), &asked).into_iter();
+                for one in of_shard {
+                    let request = &mut one.request;
+                    let is_asked = request.reach != Reach::Entry;
+                    match is_asked.then(|| found.next()).flatten().unwrap_or(Ok(None)) {
+                        Ok(Some((verdict, _))) => {
+                            one.expected = verdict.span_count;
+                            if self.has_peers && may_miss_spans(&verdict, request.before) {
+                                one.lack = Lack::Spans;
+                            }
+                            if verdict.verdict == Verdict::Drop {
+                                request.references.extend(verdict.references);
+                            }
+                        }
+                        Ok(None) if self.has_peers && request.reach == Reach::Cluster => {
+                            one.lack = Lack::Trace
+                        }
+                        Ok(None) => {}
+                        Err(_) => one.lack = Lack::Spans,
                     }
-                    if verdict.verdict == Verdict::Drop {
-                        request.references.extend(verdict.references);
-                    }
+                    records.extend(request.references.iter().map(|lsn| (shard, *lsn)));
                 }
-                Ok(None) if self.has_peers && request.reach == Reach::Cluster => {
-                    one.lack = Lack::Trace
-                }
-                Ok(None) => {}
-                Err(_) => one.lack = Lack::Spans,
             }
-            records.extend(request.references.iter().map(|lsn| (one.shard, *lsn)));
         }
         records
     }
