@@ -158,7 +158,7 @@ async fn the_translated_form_needs_credit() {
     let others = node.fake.pool.try_take(200 << 10).unwrap();
     let answer = post(node.otlp_http, &[JSON], body(5_000)).await;
     assert_eq!(answer.status, 503);
-    assert!(answer.text().contains("no memory is free"), "{answer:?}");
+    assert!(answer.text().contains("no credit is left"), "{answer:?}");
     drop(others);
     assert_eq!((node.exported().len(), node.fake.pool.used()), (1, 0));
 }
