@@ -31,7 +31,7 @@ pub(crate) enum Gap {
     #[error("not inspected: there is no memory to read more; try later, or raise --memory")]
     Memory,
     #[error(
-        "no memory to read the spans of some traces, such as {0}: try later, or raise --memory"
+        "no memory to read the spans of some large traces at once, such as {0}: fetch them by id, or raise --memory if a later try fails too"
     )]
     TooLarge(TraceId),
     #[error(

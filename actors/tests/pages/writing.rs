@@ -95,6 +95,7 @@ async fn large_traces_are_cut_by_spans_and_by_bytes_and_stay_whole_in_copies_and
         }
         pass(1).await;
         first.flush().await;
+        pass(1).await;
         assert_eq!(first.node.admin().status().await.unpaged_traces, 0);
         check_whole(&first, "in blocks").await;
 

@@ -48,7 +48,8 @@ async fn within_deadline<T>(
     tokio::time::timeout(limit, export)
         .await
         .unwrap_or_else(|_| {
-            let message = format!("the spans were not durable within {} ms", limit.as_millis());
+            let ms = limit.as_millis();
+            let message = format!("the spans were not received and made durable within {ms} ms");
             Err(PortError::unavailable("deadline", message, TIMED_OUT_RETRY_MS).into())
         })
 }

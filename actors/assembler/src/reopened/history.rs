@@ -15,6 +15,8 @@ use crate::settings::CompiledSettings;
 pub struct History {
     /// It may lack spans, because a node, a block or an archive could not be read, or the node was overloaded.
     pub is_cut: bool,
+    /// The node was overloaded, and has not even read how many spans the trace had.
+    pub is_skipped: bool,
     hashes: HashSet<u64, FixedState>,
     pub(super) edges: Edges,
     /// The spans that only the edges have: an entry has left them, and they were not read.
@@ -94,8 +96,8 @@ impl History {
     pub(super) fn complete(&self, facts: &mut TraceFacts<'_>) {
         let (start, end) = self.extent.unwrap_or((facts.start, facts.end));
         (facts.start, facts.end) = (facts.start.min(start), facts.end.max(end));
-        // Without all spans, the count of the verdict and the entry may have repeated ones, but lacks none.
-        let least = if self.is_cut { facts.span_count } else { 0 };
+        // The count of the verdict and the entry may have repeated spans, but lacks none.
+        let least = if self.is_skipped { facts.span_count } else { 0 };
         facts.span_count = self.counts().0.max(least);
         facts.bytes = facts.bytes.max(self.bytes);
         facts.error |= self.errors > 0;

@@ -45,8 +45,9 @@ impl LocalReader {
             *shed_at = Some(Instant::now());
         }
         let sheds = shed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(HISTORY_SHED_MS));
-        if sheds {
-            wanted.for_each(|reading| reading.note(Lack::Room));
+        for reading in wanted.filter(|_| sheds) {
+            reading.note(Lack::Room);
+            reading.history.is_skipped = true;
         }
         sheds
     }

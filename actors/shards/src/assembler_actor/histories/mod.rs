@@ -389,6 +389,7 @@ mod tests {
             let mut reading = read(0, &CreditPool::new(0));
             reader.shed(percent, std::iter::once(&mut reading));
             assert_eq!(reading.lack, lack);
+            assert_eq!(reading.history.is_skipped, lack == Lack::Room);
         }
     }
 
