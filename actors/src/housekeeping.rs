@@ -17,7 +17,8 @@ use tokio::sync::watch;
 use crate::backlogs::Backlogs;
 use crate::limits::{
     DISK_RESERVE_BYTES, DISK_RESERVE_PERCENT, FOLLOWER_RELIEF_PERCENT, HOUSEKEEPING_TICK_MS,
-    PRESSURE_EARLY_PERCENT, PRESSURE_RELEASE_PERCENT, PRESSURE_TIGHTEN_PERCENT,
+    OVERLOADED_FILTER_BYTES, PRESSURE_EARLY_PERCENT, PRESSURE_RELEASE_PERCENT,
+    PRESSURE_TIGHTEN_PERCENT,
 };
 use crate::membership::under_replicated_shards;
 use crate::node::NodeOptions;
@@ -141,6 +142,13 @@ impl HousekeeperState {
                 let _ = shard.cast(AssemblerMessage::DecideEarly(share));
             }
         }
+        // The buffers of waiting exports and the churn of late spans take memory for which no credit pays.
+        let filter_bytes = if shared.fair_shares.held_back().is_empty() {
+            usize::MAX
+        } else {
+            OVERLOADED_FILTER_BYTES
+        };
+        shared.storage.journal.limit_filters(filter_bytes);
         self.report_gauges();
     }
 

@@ -5,6 +5,8 @@ pub const HOUSEKEEPING_TICK_MS: u64 = 1_000;
 /// Milliseconds between two checks whether a report about rate limits is due before the next round: a flood of twenty times
 /// its limit spends two seconds of it meanwhile.
 pub const EARLY_REPORT_MS: u64 = 100;
+/// Bytes for the filters of journal frames while exports wait unread. Searches by value then read more frames.
+pub const OVERLOADED_FILTER_BYTES: usize = 2 << 20;
 /// Milliseconds between two rounds of the sweeper: each checks every block.
 pub const SWEEP_MS: u64 = 5_000;
 /// Nanoseconds between two records of the time on disk: ten minutes, which is little beside the day that makes a leap.

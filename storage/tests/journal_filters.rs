@@ -119,6 +119,21 @@ fn the_newest_filters_stay_in_memory() {
     // A filter that would be removed at once is not made.
     journal.add_filter(FrameId(1), &journal.frame(FrameId(1)).unwrap());
     assert_eq!(find(&journal, hash), found);
+
+    // An overloaded node needs their memory. The frames are still found, and afterwards get filters up to the usual bound.
+    let with_filters = || {
+        find(&journal, hash)
+            .into_iter()
+            .filter(|found| found.has_filter)
+            .count()
+    };
+    journal.limit_filters(0);
+    assert_eq!((find(&journal, hash).len(), with_filters()), (40, 0));
+    journal.limit_filters(usize::MAX);
+    for id in (1..=40).map(FrameId) {
+        journal.add_filter(id, &journal.frame(id).unwrap());
+    }
+    assert!((2..20).contains(&with_filters()));
 }
 
 #[test]

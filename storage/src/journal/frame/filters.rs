@@ -57,6 +57,10 @@ impl FrameFilters {
         if let Some(replaced) = self.filters.insert(id, filter) {
             self.bytes -= replaced.memory_bytes();
         }
+        self.fit();
+    }
+
+    fn fit(&mut self) {
         while self.bytes > self.capacity_bytes {
             self.remove_oldest();
         }
@@ -91,6 +95,13 @@ pub struct FoundFrame {
 }
 
 impl Journal {
+    /// Keeps only the newest filters that fit these bytes, or the bytes of the options if those are fewer.
+    pub fn limit_filters(&self, most_bytes: usize) {
+        let mut filters = self.filters.lock();
+        filters.capacity_bytes = most_bytes.min(self.options.filter_bytes);
+        filters.fit();
+    }
+
     /// The frames that may have, for each of the lists, a span with at least one of its hashes
     /// ([`ValueHasher`]), newest first.
     pub fn frames_with<'a>(
