@@ -234,7 +234,7 @@ proptest! {
     /// Whatever happens to the slices, every verdict is found, and the newest one is returned.
     #[test]
     fn every_verdict_is_found_while_its_slice_is_held(
-        steps in vec((0..6_u8, 0..4_u16, 0..12_u8), 1..60),
+        steps in vec((0..7_u8, 0..4_u16, 0..4_u8), 1..60),
     ) {
         let disk = SimulatedDisk::new(1);
         let options = JournalOptions { slice_bytes: 600, hash_seed: 5, ..JournalOptions::default() };
@@ -246,7 +246,7 @@ proptest! {
         let mut journal = open(&disk, 5);
         let mut numbers = Numbers(4);
         let mut builder = FrameBuilder::new(1).unwrap();
-        let mut newest = BTreeMap::new();
+        let (mut newest, mut oldest) = (BTreeMap::new(), BTreeMap::new());
         let mut lsns = BTreeMap::<u16, u64>::new();
         for (step, shard, trace) in steps {
             match step {
@@ -256,11 +256,20 @@ proptest! {
                     // After the secret changed, verdicts in older slices must still be found.
                     journal = open(&disk, u64::from(trace));
                 }
+                // An old verdict is repeated after newer ones.
+                2 if oldest.contains_key(&shard) => {
+                    let lsn = lsns.entry(shard).or_default();
+                    *lsn += 1;
+                    let place = (ShardId(shard), Term(1), Lsn(*lsn));
+                    builder.push_repeated_verdicts(place, std::slice::from_ref(&oldest[&shard])).unwrap();
+                    journal.commit(&[builder.finish().unwrap()], UnixNanos(NOW)).unwrap();
+                }
                 _ => {
                     let lsn = lsns.entry(shard).or_default();
                     *lsn += 1;
                     let mut verdict = dropped(&mut numbers, "default", *lsn);
                     verdict.trace_id = TraceId([trace + 1; 16]);
+                    oldest.entry(shard).or_insert(verdict.clone());
                     let verdicts = [verdict.clone(), dropped(&mut numbers, "team-b", *lsn)];
                     builder.push_verdicts(ShardId(shard), Term(1), Lsn(*lsn), &verdicts).unwrap();
                     journal.commit(&[builder.finish().unwrap()], UnixNanos(NOW)).unwrap();

@@ -6,6 +6,7 @@ use spandrel_model::verdict::VerdictRecord;
 use super::error::{Corruption, InvalidFrame, JournalError};
 use super::frame::Frame;
 use super::journal::Journal;
+use super::record::RecordKind;
 use super::slice::verdict_index::trace_hash;
 
 impl Journal {
@@ -66,9 +67,11 @@ impl Journal {
         traces: &[(TraceId, Lsn)],
     ) -> Result<Vec<Option<(VerdictRecord, UnixNanos)>>, JournalError> {
         let mut all: Vec<Option<(VerdictRecord, UnixNanos)>> = vec![None; traces.len()];
+        // A verdict that is not repeated is newer than all that come before it in the journal, so it ends the search.
+        let mut is_open = vec![true; traces.len()];
         for slice in self.held_slices().iter().rev() {
             let mut places = Vec::new();
-            for (number, (trace, _)) in traces.iter().enumerate() {
+            for (number, (trace, _)) in traces.iter().enumerate().filter(|(at, _)| is_open[*at]) {
                 let positions = slice.verdict_positions(shard, slice.hash(shard, tenant, *trace));
                 let positions = positions.map_err(|error| error.during("look a verdict up"))?;
                 places.extend(positions.into_iter().map(|(id, index)| (id, index, number)));
@@ -76,6 +79,9 @@ impl Journal {
             places.sort_unstable();
             for places in places.chunk_by(|one, next| one.0 == next.0).rev() {
                 let id = places[0].0;
+                if !places.iter().any(|(.., number)| is_open[*number]) {
+                    continue;
+                }
                 let frame = match self.frame(id) {
                     Err(JournalError::Gone { .. }) => continue,
                     read => read?,
@@ -83,7 +89,8 @@ impl Journal {
                 let places = places.iter().filter_map(|(_, index, number)| {
                     let (record, index) = frame.locate_verdict(*index as usize)?;
                     let head = frame.records()[record];
-                    let counts = head.shard == shard
+                    let counts = is_open[*number]
+                        && head.shard == shard
                         && head.lsn <= traces[*number].1
                         && !self.is_discarded(shard, head.lsn);
                     counts.then_some((record, index, *number))
@@ -96,11 +103,12 @@ impl Journal {
                     reason: error.to_string(),
                 })?;
                 let first_commit = slice.state.read().first_commit;
-                for (number, verdict) in found.into_iter().rev() {
+                for (number, kind, verdict) in found.into_iter().rev() {
                     // The journal may contain a repeated verdict after newer ones, so the newest is the one with the
                     // highest `input_lsn`.
                     let known = all[number].as_ref().map(|(known, _)| known.input_lsn);
                     let is_own = verdict.tenant == *tenant && verdict.trace_id == traces[number].0;
+                    is_open[number] &= !is_own || kind == RecordKind::RepeatedVerdicts;
                     if is_own && known < Some(verdict.input_lsn) {
                         all[number] = Some((verdict, first_commit));
                     }
@@ -111,18 +119,22 @@ impl Journal {
     }
 }
 
-/// The verdicts at sorted places of a frame. A place is a record, an index in the record, and a number to return.
+/// The verdicts at sorted places of a frame, and the kinds of their records. A place is a record, an index in the record, and a number to return.
 fn verdicts_at(
     frame: &Frame,
     places: &[(usize, usize, usize)],
-) -> Result<Vec<(usize, VerdictRecord)>, InvalidFrame> {
+) -> Result<Vec<(usize, RecordKind, VerdictRecord)>, InvalidFrame> {
     let mut found = Vec::with_capacity(places.len());
     for places in places.chunk_by(|one, next| one.0 == next.0) {
         let is_wanted = |index| places.binary_search_by_key(&index, |it| it.1).is_ok();
-        let verdicts = frame.some_verdicts(places[0].0, is_wanted)?;
+        let record = places[0].0;
+        let (kind, verdicts) = (
+            frame.records()[record].kind,
+            frame.some_verdicts(record, is_wanted)?,
+        );
         // Traces with the same hash ask for the same place.
         for (askers, verdict) in places.chunk_by(|one, next| one.1 == next.1).zip(verdicts) {
-            found.extend(askers.iter().map(|asker| (asker.2, verdict.clone())));
+            found.extend(askers.iter().map(|asker| (asker.2, kind, verdict.clone())));
         }
     }
     Ok(found)
