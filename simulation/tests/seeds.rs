@@ -8,7 +8,7 @@ use spandrel_simulation::bank::{PatchLevel, patches};
 use spandrel_simulation::{ColdEvent, FaultKind, Fired};
 
 /// Runs of a single node, in every build.
-const SEEDS: [u64; 13] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34, 107];
+const SEEDS: [u64; 15] = [1, 2, 3, 4, 5, 6, 7, 8, 11, 20, 31, 32, 33, 34, 107];
 /// Runs of clusters. They are a cheap set in which each kind of fault strikes that does in those of `old_seeds.txt`.
 const CLUSTER_SEEDS: [u64; 14] = [5, 8, 10, 26, 29, 54, 90, 116, 118, 238, 354, 456, 485, 2028];
 /// The run of a cluster that is repeated.
