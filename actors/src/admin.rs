@@ -10,14 +10,14 @@ use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::ports::{Admin, NodeStatus};
-use spandrel_model::settings::{Kind, StoredSettings, Update, VERSION_0_3, first_release};
+use spandrel_model::settings::{Kind, StoredSettings, Update};
 use spandrel_model::tenancy::Author;
 use spandrel_pages::{FlushError, Pages};
 use spandrel_query::QueryPort;
 use spandrel_raft::state::NodeState;
 use spandrel_runtime::disk_hang::DISK_HANGS;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{Gauges, Shared, required_version};
+use spandrel_runtime::{Gauges, Shared};
 
 use crate::clock::ClockWatch;
 use crate::cold::ColdNode;
@@ -53,7 +53,7 @@ impl AdminPort {
                 one.lost_blocks = progress.lost_for_good.load(Ordering::Relaxed);
                 one.damaged_blocks = progress.damaged.lock().len() as u64;
                 one.copying = *progress.copying.lock();
-            } else if one.version.is_some() && !self.member.link.is_older(one.node, VERSION_0_3) {
+            } else if one.version.is_some() {
                 (one.lost_blocks, one.damaged_blocks, one.copying) =
                     peers.older_data(one.node).await.unwrap_or_default();
             }
@@ -116,7 +116,7 @@ impl Admin for AdminPort {
                     failure.traces, failure.reason
                 )
             }),
-            oldest_release: first_release(required_version(&state)).to_owned(),
+            oldest_release: crate::identity::OLDEST_RELEASE.to_owned(),
             bounds: shared.bounds.current(),
         }
     }

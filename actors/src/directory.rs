@@ -3,7 +3,7 @@
 //! The members of a cluster are copies of each other's settings. A single node keeps a copy in `settings.copy` instead.
 //!
 //! Invariant: the copy exists only while the node is the only member, and has every change on which the node has acted.
-//! Only a program before 0.3 can leave it behind, which the start ids show.
+//! A copy that is outdated all the same is recognised by its start ids.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,10 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use spandrel_model::ids::NodeId;
 use spandrel_raft::{ClusterState, Settings, copy};
-use spandrel_runtime::required_version;
 use spandrel_storage::disk::Disk;
 
-use crate::identity::{Identity, StartIds};
+use crate::identity::Identity;
 use crate::membership::settings_dir;
 use crate::node::{StartError, start_error};
 
@@ -96,26 +95,16 @@ pub fn restore_settings(
     Ok(saved)
 }
 
-/// Records the required link version and the copy at each change of the settings, before the node acts on it. The
+/// Writes the copy at each change of the settings, before the node acts on it. The
 /// registration of the node is the first such change.
-pub(crate) fn follow(
-    settings: &Settings,
-    disk: Arc<dyn Disk>,
-    data_dir: &Path,
-    start_ids: Arc<StartIds>,
-) {
+pub(crate) fn follow(settings: &Settings, disk: Arc<dyn Disk>, data_dir: &Path) {
     let copy = SettingsCopy {
         disk,
         data_dir: data_dir.to_owned(),
         node: settings.node(),
         may_exist: AtomicBool::new(true),
     };
-    settings.observe(move |state| {
-        start_ids
-            .require(required_version(state))
-            .map_err(io::Error::other)?;
-        copy.update(state)
-    });
+    settings.observe(move |state| copy.update(state));
 }
 
 struct SettingsCopy {

@@ -6,8 +6,7 @@
 //! months, a running node in a cluster draws a new id every minute, for one command and two small files. An image from
 //! the last minute before a crash cannot be told from the node itself.
 //!
-//! The file also names the link version that the cluster requires, once that is later than the one of 0.2. The programs
-//! of 0.1 and 0.2 refuse a field that they do not know and print its name, so the name is a sentence for the operator.
+//! The file also names the version of the directory, which keeps out programs that would misread the other files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,15 +15,17 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use spandrel_link::NEWEST_VERSION;
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_raft::limits::MAX_EARLIER_START_IDS;
 use spandrel_raft::state::NodeStartId;
 use spandrel_storage::disk::Disk;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FILE: &str = "identity.json";
-/// The name of the field with the required link version.
+/// The version of the directory. It rises when a release stores anything that the release before it would misread.
+const VERSION: u16 = 7;
+/// The first release that opens a directory of this version.
+pub(crate) const OLDEST_RELEASE: &str = "0.4";
+/// The name of the field with the version. It is a sentence, because a program that does not know a field prints its name.
 const REQUIRED: &str = "this file is intact, do not replace it: the directory needs a newer Spandrel, which speaks link version";
 
 ///
@@ -37,7 +38,7 @@ pub(crate) struct Identity {
     pub(crate) boot: u64,
     /// The last start id that the cluster confirmed, if any, and all later ones; the current one is last.
     start_ids: Vec<u64>,
-    /// The link version that a program must speak to open the directory, if it is later than that of 0.2.
+    /// The version of the directory; `None` in a file that names none.
     required: Option<u16>,
 }
 
@@ -76,13 +77,13 @@ pub(crate) enum IdentityError {
     )]
     Damaged { path: PathBuf, reason: String },
     #[error(
-        "a newer Spandrel has written settings or data here that this program would misread: they need link version {0}, and it speaks {NEWEST_VERSION}. Start the newer program, or restore a backup from before the upgrade"
+        "a newer Spandrel has written settings or data here that this program would misread: the directory has version {0}, and it reads up to {VERSION}. Start the newer program, or restore a backup from before the upgrade"
     )]
     Newer(u16),
 }
 
 impl Identity {
-    /// Opens the identity of a directory, or creates one. Counts the start and adds its start id. Durable when this
+    /// Opens the identity of a directory, or creates one. Marks it with this version, counts the start and adds its start id. Durable when this
     /// returns: the cluster never learns a start id that the directory does not contain.
     pub(crate) fn open(
         disk: &dyn Disk,
@@ -95,6 +96,7 @@ impl Identity {
             start_ids: Vec::new(),
             required: None,
         });
+        identity.required = Some(VERSION);
         identity.boot = identity.boot.saturating_add(1);
         identity.add_start_id(drawn.start_id);
         identity.write(disk, data_dir)?;
@@ -121,7 +123,7 @@ impl Identity {
         // The version is read first, because a later program may have changed the other fields.
         let required = fields.remove(REQUIRED);
         match required.and_then(|version| u16::try_from(version.as_u64()?).ok()) {
-            Some(version) if version > NEWEST_VERSION => Err(IdentityError::Newer(version)),
+            Some(version) if version > VERSION => Err(IdentityError::Newer(version)),
             required => Self::decode(fields, required).map(Some).map_err(damaged),
         }
     }
@@ -254,18 +256,6 @@ impl StartIds {
             .map(drop)
     }
 
-    /// Keeps programs out that do not speak this link version. Durable when this returns. Blocks.
-    pub(crate) fn require(&self, version: u16) -> Result<(), IdentityError> {
-        if version <= self.identity.lock().required.unwrap_or(VERSION_0_2) {
-            return Ok(());
-        }
-        self.change(|identity| identity.required = Some(version))?;
-        if version > NEWEST_VERSION {
-            return Err(IdentityError::Newer(version));
-        }
-        Ok(())
-    }
-
     /// Changes the identity in memory only after the file was written.
     fn change(&self, change: impl FnOnce(&mut Identity)) -> Result<NodeStartId, IdentityError> {
         let mut identity = self.identity.lock();
@@ -383,22 +373,17 @@ mod tests {
         assert!(identity.start_id().earlier.is_empty());
     }
 
-    /// After a rollback, a program ignored the rules that it did not know, and stored secrets.
+    /// A program that was started on a later directory ignored the rules that it did not know, and stored secrets.
     #[test]
-    fn a_required_version_keeps_older_programs_out() {
-        let (disk, path) = (SimulatedDisk::new(1), Path::new("/data").join(FILE));
-        let read_as_released = || serde_json::from_slice::<Stored>(&disk.read(&path).unwrap());
-        let require = |version| start_ids(&disk, open(&disk, 7, 11).unwrap()).require(version);
-        require(VERSION_0_2).unwrap();
-        read_as_released().unwrap();
-
-        require(NEWEST_VERSION).unwrap();
+    fn the_version_keeps_other_programs_out() {
+        let (disk, dir) = (SimulatedDisk::new(1), Path::new("/data"));
+        let mut identity = open(&disk, 7, 11).unwrap();
         disk.power_loss();
-        require(VERSION_0_2).unwrap();
-        let refused = read_as_released().unwrap_err().to_string();
-        assert!(refused.contains("needs a newer Spandrel"), "{refused}");
+        let fields: Value = serde_json::from_slice(&disk.read(&dir.join(FILE)).unwrap()).unwrap();
+        assert_eq!(fields[REQUIRED], VERSION);
 
-        require(NEWEST_VERSION + 1).unwrap_err();
+        identity.required = Some(VERSION + 1);
+        identity.write(&disk, dir).unwrap();
         assert!(matches!(open(&disk, 7, 12), Err(IdentityError::Newer(_))));
     }
 

@@ -13,7 +13,6 @@
 //! | `dry_run` | replays the journal under a policy that is tried |
 //! | `erasure` | removes erased traces from the files of this node, and from the store |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
-//! | `locator_runs` | when large blocks may take a form that 0.2 cannot read |
 //! | `shortages` | the memory and the journal that a node would need, if it has too little |
 //! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
 //! | `clock` | pauses expiry after a leap of the clock |
@@ -48,7 +47,6 @@ mod identity;
 mod index_lag;
 pub mod limits;
 mod linker;
-mod locator_runs;
 pub mod membership;
 mod metric_texts;
 mod node;

@@ -162,7 +162,7 @@ pub const MOVE_ATTEMPTS: usize = 3;
 pub const DOWNLOADS_AT_ONCE: usize = 8;
 /// Bytes of an archive's ids that one request downloads: 250,000 traces.
 pub const DOWNLOAD_ID_BYTES: u64 = 1 << 20;
-/// Milliseconds of a round after which no further archive of 0.2 is examined for continued traces. New manifests wait for it.
+/// Milliseconds of a round after which no further early archive is examined for continued traces. New manifests wait for it.
 pub const LISTING_MS: u64 = 1_000;
 /// Milliseconds that the status waits for the cold store.
 pub const COLD_PROBE_MS: u64 = 5_000;
@@ -287,9 +287,6 @@ pub const DRY_RUN_RETRY_MS: u64 = 10_000;
 pub const MAX_DRY_RUN_OPERATION_KEYS: usize = 20_000;
 /// Blocks whose pages give the disk bytes of a span: the current one may be nearly empty.
 pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;
-/// Seconds after its upgrade in which a node does not end the possibility of a rollback merely to write less: a day has the
-/// peak of the traffic.
-pub const ROLLBACK_SECONDS: u64 = 86_400;
 /// Milliseconds between two looks for work while an erasure is under way.
 pub const ERASURE_ROUND_MS: u64 = 500;
 /// The least time between two reports of progress in milliseconds: each is a change of the settings.

@@ -10,7 +10,6 @@ use ractor::ActorRef;
 use spandrel_link::Link;
 use spandrel_model::cold::Cold;
 use spandrel_model::ids::Bucket;
-use spandrel_model::policy::PolicySet;
 use spandrel_model::policy::dry_run::DryRuns;
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
@@ -31,7 +30,7 @@ use crate::credit_account::CreditAccount;
 use crate::dry_run::{self, DryRunPort, DryRunServer};
 use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
-use crate::membership::{Contact, JoinSecret, Member, NodeStart};
+use crate::membership::{Contact, JoinSecret, Member, NodeStart, await_same_protocol};
 use crate::opening::{guard_disk, open_storage};
 use crate::recovery::{Recovery, report_damage};
 use crate::starting::{Replayed, Stop, start_actors, start_controller};
@@ -132,6 +131,7 @@ impl Node {
             let mut options = options;
             let mut env = guard_disk(&options, env).await?;
             crate::directory::check(env.disk.as_ref(), &options.data_dir)?;
+            await_same_protocol(&options, &env).await?;
             let clock = Arc::new(GuardedClock::new(env.clock));
             env.clock = Arc::clone(&clock) as _;
             let random_ids = RandomIds {
@@ -229,7 +229,7 @@ impl Node {
         let state = member.settings.state();
         let compiled = compile(&state, &[]);
         let compiled = compiled.map_err(|error| start_error("compile the settings")(&error))?;
-        warn_of_policy(compiled.current().set(), &state);
+        warn_of_policy(&state);
         let settings = Arc::new(compiled);
         let node = member.node();
         let opened = open_storage(options, env, node, boot, &state, Arc::clone(&settings));
@@ -449,13 +449,7 @@ impl Node {
 }
 
 /// Logs the parts of the policy in force that may not work as intended.
-fn warn_of_policy(set: &PolicySet, state: &ClusterState) {
-    for policy in set.dropping_more_by_value() {
-        tracing::warn!(
-            policy,
-            "this policy can drop more traces than in Spandrel 0.1: attributes are compared by value, whatever their type"
-        );
-    }
+fn warn_of_policy(state: &ClusterState) {
     let file = PolicyFile::in_force(state);
     for warning in file.iter().flat_map(|file| file.tier_warnings(state)) {
         tracing::warn!("{warning}");

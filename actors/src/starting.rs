@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_link::PeerService;
 use spandrel_pages::{PageParts, Pages};
-use spandrel_query::{ServedTerms, UpgradeNote};
+use spandrel_query::ServedTerms;
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
@@ -18,7 +17,6 @@ use crate::counts::{Beginning, CountsNode};
 use crate::erasure::Eraser;
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::linker;
-use crate::locator_runs::LocatorRuns;
 use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
 use crate::recovery::Recovery;
@@ -105,8 +103,6 @@ pub(crate) async fn start_actors(
             .await;
         shared.storage.checkpoints.lose_records();
     }
-    let boot = beginning.boot;
-    let upgrade_note = UpgradeNote::new(&options.data_dir, boot);
     let counts = CountsNode::start(Arc::clone(&shared), member.clone(), beginning).await;
     let parts = ShardParts {
         shared: Arc::clone(&shared),
@@ -181,12 +177,10 @@ pub(crate) async fn start_actors(
         options: Arc::clone(&options),
     };
     shared.spawn_job("erasure", eraser.run());
-    let runs = LocatorRuns::new(Arc::clone(&shared), changes, &options.data_dir, boot).await;
     let sweeper = Sweeper::new(
         Arc::clone(&shared),
         member.settings.clone(),
         Arc::clone(&cold),
-        runs,
         &options.data_dir,
     );
     Actor::spawn_linked(None, sweeper, (), cell()).await?;
@@ -209,12 +203,7 @@ pub(crate) async fn start_actors(
         recovery,
     };
     node.shards.connect(Arc::new(node.coordinator()));
-    node.pages.merge_released(Arc::new(node.coordinator()));
-    let pages = node.pages.clone();
-    let flush = move || pages.flush().map(|flushed| flushed.is_ok());
-    node.coordinator()
-        .start_completing_older_keeps(upgrade_note, flush)
-        .await;
+    node.pages.migrate(Arc::new(node.coordinator()));
     let query_server = Arc::new(node.query_server());
     node.member.router.set(PeerService::Query, query_server);
     let (shared, supervisor) = (Arc::clone(&node.shared), node.supervisor.get_cell());

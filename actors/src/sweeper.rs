@@ -9,13 +9,12 @@ use metrics::counter;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_raft::{ClusterState, Settings};
-use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
 use spandrel_runtime::{Shared, Stage};
+use spandrel_runtime::{Site, limits::PAGE_MAX_AGE_MS};
 
 use crate::cold::ColdNode;
 use crate::housekeeping::Round;
 use crate::limits::SWEEP_MS;
-use crate::locator_runs::LocatorRuns;
 use crate::membership::Contact;
 use crate::pruning::Pruned;
 
@@ -25,7 +24,6 @@ pub(crate) struct Sweeper {
     contact: Contact,
     pruned: Arc<Pruned>,
     cold: Arc<ColdNode>,
-    runs: LocatorRuns,
     data_dir: Arc<Path>,
 }
 
@@ -34,7 +32,6 @@ impl Sweeper {
         shared: Arc<Shared>,
         settings: Settings,
         cold: Arc<ColdNode>,
-        runs: LocatorRuns,
         data_dir: &Path,
     ) -> Self {
         Self {
@@ -43,7 +40,6 @@ impl Sweeper {
             settings,
             pruned: Arc::default(),
             cold,
-            runs,
             data_dir: data_dir.into(),
         }
     }
@@ -93,7 +89,9 @@ impl Actor for Sweeper {
         _: Round,
         (): &mut (),
     ) -> Result<(), ActorProcessingErr> {
-        self.runs.tick().await;
+        if self.shared.env.buggify.triggers(Site::RunsEarly) {
+            self.shared.storage.blocks.use_runs_from(0);
+        }
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
         let state = state.filter(|state| self.shared.cold.allows_expiry(state));

@@ -5,13 +5,12 @@ use std::time::Duration;
 use spandrel_actors::Node;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_model::tenancy::{
     AccessMode, Author, Caller, MalformedToken, NewTokenRequest, Permit, Right, Role,
     SamplersChange,
 };
 
-use crate::support::members::{Cluster, address, stop_all};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::pass;
 
 const LOCAL_TOKEN: &str = "spandrel-admin-local";
@@ -177,9 +176,8 @@ async fn a_malformed_token_is_refused_once_the_cluster_has_tokens() {
 
 /// Java's sampler can send no token: it was refused, and kept 0.1 % of its traces.
 #[tokio::test(start_paused = true)]
-async fn listed_samplers_need_no_token_once_all_nodes_know_the_list() {
+async fn listed_samplers_need_no_token() {
     let cluster = Cluster::new();
-    cluster.network.set_version(&address(2), VERSION_0_2 - 1);
     let (first, second) = (cluster.found().await, cluster.join(2).await);
     let (access, admin) = (first.access(LOCAL_TOKEN), first.admin());
     set_access(&first, AccessMode::Always).await;
@@ -195,17 +193,12 @@ async fn listed_samplers_need_no_token_once_all_nodes_know_the_list() {
     };
     assert_eq!(allow().await.unwrap_err().code, "unknown_tenant");
     admin.create_tenant(&author(), shop.clone()).await.unwrap();
-    assert!(allow().await.unwrap_err().message.contains("older version"));
     let cart = Caller {
         service: Some("cart"),
         ..caller(None)
     };
     assert!(access.authorize(Right::Sample, cart).await.is_err());
 
-    second.stop().await;
-    cluster.network.set_version(&address(2), VERSION_0_2);
-    let second = cluster.restart(2).await;
-    pass(3).await;
     allow().await.unwrap();
     pass(1).await;
     let access = second.access(LOCAL_TOKEN);

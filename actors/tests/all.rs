@@ -21,6 +21,7 @@ mod inventory;
 mod late;
 mod limits;
 mod membership;
+mod migrate;
 mod mover;
 mod node;
 mod pages;

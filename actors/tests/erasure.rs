@@ -10,7 +10,7 @@ use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter};
 use spandrel_model::series::{SeriesRequest, Steps};
-use spandrel_model::settings::{Restore, VERSION_0_2};
+use spandrel_model::settings::Restore;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::tenancy::Author;
 use spandrel_model::traceql;
@@ -19,7 +19,7 @@ use spandrel_test_spans::has_secret;
 
 use crate::store_accidents::old_copy::{COPY, adopt, back_up};
 use crate::support::cold::{URL, finished, move_now, turn_on};
-use crate::support::members::{Cluster, address, stop_all};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestNode, pass, span, trace_id};
 use crate::takeover::{found, from_cold, keep, production, shop};
 
@@ -314,18 +314,4 @@ async fn a_backup_that_adopts_the_store_erases_the_traces_too() {
     assert_eq!(places(&cluster, &[COPY]), [].into());
     assert_eq!(searched(&copy, &shop()).await, [1, 2, 3, 4, 5].into());
     copy.node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_erased_while_a_node_is_older() {
-    let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    let nodes = three(&cluster).await;
-    keep(&[&nodes[0]], &shop(), 1).await;
-    assert_eq!(
-        erase(&nodes[0], &[1]).await.unwrap_err().code,
-        "older_nodes"
-    );
-    assert_eq!(found(&nodes[0], 1..=1).await, [1]);
-    stop_all(nodes.map(|node| node.node)).await;
 }

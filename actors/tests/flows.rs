@@ -11,13 +11,13 @@ use spandrel_model::ports::TraceLookup;
 use spandrel_model::query::Statement;
 use spandrel_model::search::TraceState;
 use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
-use spandrel_model::settings::{PolicyFile, VERSION_0_1, VERSION_0_2};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::traceql;
 use spandrel_runtime::Clock;
 
 use crate::counts::{cluster, crash, settle, statistics, sums};
 use crate::support::flows::{Stage, failed, healthy, stage_id};
-use crate::support::members::{Cluster, address, join_at, stop_all};
+use crate::support::members::{Cluster, join_at, stop_all};
 use crate::support::{ERRORS_ONLY, TestNode, apply, pass, span, trace_id};
 use crate::takeover::shop;
 
@@ -214,17 +214,13 @@ async fn a_drop_policy_vetoes_a_neighbour_and_ends_the_way_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_policy_with_flows_keeps_linked_traces_and_it_needs_all_nodes_upgraded() {
+async fn only_a_policy_with_flows_keeps_linked_traces() {
     let cluster = cluster();
-    cluster.network.set_version(&address(3), VERSION_0_1);
     let (nodes, with_flows) = (three(&cluster, "").await, policy("flows: {}"));
     let flow = |first| {
         let seed = failed(first + 1, &[first]);
         [healthy(first, &[]), seed, healthy(first + 2, &[first + 1])]
     };
-    let refused = apply::<PolicyFile>(&nodes[0].node, &with_flows).await;
-    assert_eq!(refused.unwrap_err().code, "older_nodes");
-    cluster.network.set_version(&address(3), VERSION_0_2);
     send(&nodes[0], flow(0)).await;
     pass(LINKED_S).await;
     assert_eq!(linked(&nodes[0], 0..3).await, [0; 0]);

@@ -7,15 +7,14 @@ use spandrel_actors::membership::NodeStart;
 use spandrel_model::cluster::NodeUse;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::settings::{Replication, VERSION_0_2, VERSION_0_3};
+use spandrel_model::settings::Replication;
 use spandrel_model::tenancy::{Author, Consent, Limit};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::required_version;
 
 use crate::copies::{check_all_traces, send_and_store, until};
 use crate::retention::noise;
 use crate::support::cold::turn_on;
-use crate::support::members::{Cluster, address, join_at, state_of_node, stop_all};
+use crate::support::members::{Cluster, join_at, state_of_node, stop_all};
 use crate::support::{HOUR, Sent, TestNode, apply, pass, span};
 use crate::takeover::from_cold;
 
@@ -214,18 +213,10 @@ async fn new_copies_go_to_other_zones_and_wait_for_enough_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_change_waits_for_older_nodes_but_not_for_one_that_is_down() {
+async fn the_change_does_not_wait_for_a_node_that_is_down() {
     let cluster = with_replicas(1);
-    cluster.network.set_version(&address(3), VERSION_0_2);
     let [first, second, third] = cluster.three().await.map(|node| cluster.test_node(node));
-    assert_eq!(set(&first, 2).await.unwrap_err().code, "older_nodes");
-    set(&first, 1).await.unwrap();
-    assert!(required_version(&first.node.cluster()) < VERSION_0_3);
-
-    cluster.network.set_version(&address(3), VERSION_0_3);
-    pass(1).await;
     set(&first, 2).await.unwrap();
-    assert_eq!(required_version(&first.node.cluster()), VERSION_0_3);
     settle(&first, 2).await;
     send_and_store(&[&first, &second, &third]).await;
 

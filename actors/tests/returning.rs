@@ -243,6 +243,35 @@ async fn a_starting_node_reports_that_it_waits_for_a_majority() {
     stop_all([second, third]).await;
 }
 
+/// Whoever upgrades node by node is told what to do, and can still go back.
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_without_a_change_until_no_other_speaks_another_protocol() {
+    let cluster = Cluster::new();
+    let [first, second, third] = cluster.three().await;
+    same_state(&[&first, &second, &third]).await;
+    third.stop().await;
+    let identity = || std::fs::read(cluster.data_dir(3).join("identity.json")).unwrap();
+    let before = identity();
+    *cluster.network.foreign.lock() = [1, 2].map(address).into();
+
+    let (reached, phase) = watch::channel(StartPhase::default());
+    let env = Env {
+        start_phase: Arc::new(move |now| {
+            reached.send_replace(now);
+        }),
+        ..cluster.environment(3)
+    };
+    let third = tokio::spawn(Node::start(cluster.options(3, NodeStart::Found), env));
+    pass(60).await;
+    assert_eq!(*phase.borrow(), StartPhase::OtherProtocol);
+    assert!(!third.is_finished() && identity() == before);
+
+    // One node that was forgotten holds up no other.
+    cluster.network.foreign.lock().remove(&address(1));
+    let third = third.await.unwrap().unwrap();
+    stop_all([first, second, third]).await;
+}
+
 /// A draining node must not return as up and take back the shards that it handed over.
 #[tokio::test(start_paused = true)]
 async fn a_draining_node_continues_to_leave_after_a_restart() {

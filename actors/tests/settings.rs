@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use spandrel_model::edits::RulesFile;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::otlp::RulesFile;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{SearchFilter, TagCondition};
 use spandrel_model::settings::{
-    ClusterSetting, IndexedKeys, Kind, Retention, Scope, Update, VERSION_0_1, VERSION_0_2, invalid,
+    ClusterSetting, IndexedKeys, Kind, Retention, Scope, Update, invalid,
 };
-use spandrel_model::tenancy::{Author, Consent, LimitsFile};
-use spandrel_raft::Command;
-use spandrel_raft::state::AttributesChange;
-use spandrel_runtime::required_version;
+use spandrel_model::tenancy::Author;
 
-use crate::support::members::{Cluster, address, same_state, stop_all};
+use crate::support::members::{Cluster, same_state, stop_all};
 use crate::support::{Sent, TestClock, TestNode, apply, pass, span, start, trace_id};
 
 const DAY: u64 = 86_400;
@@ -79,9 +76,8 @@ async fn attribute_rules_apply_to_spans_that_arrive_later() {
     node.node.stop().await;
 }
 
-/// Rules that older versions do not know replace simple ones, and simple ones replace them.
 #[tokio::test(start_paused = true)]
-async fn rules_of_both_kinds_replace_each_other() {
+async fn each_change_of_the_rules_gets_the_next_version() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
     let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
     let (admin, tenant) = (node.node.admin(), TenantId::default());
@@ -103,7 +99,7 @@ async fn rules_of_both_kinds_replace_each_other() {
     assert_eq!(apply("- {key: shop.note, do: drop}").await, 2);
     node.send(&tenant, &[span(1, 1, 0)]).await;
     assert_eq!(counts().await, [0, 0, 0]);
-    // Versions jumped with the kind of the rules, and with other settings.
+    // Other settings do not count.
     admin
         .create_tenant(&Author::default(), "shop".parse().unwrap())
         .await
@@ -118,64 +114,7 @@ async fn rules_of_both_kinds_replace_each_other() {
     node.node.stop().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn rules_that_an_older_node_would_ignore_wait_for_its_upgrade() {
-    let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_1);
-    let nodes = cluster.three().await;
-    let apply = async |yaml: &str| apply::<RulesFile>(&nodes[0], yaml).await;
-    let mask = "- {key: url.full, do: {mask: 'token=[^&]+'}}";
-
-    // The older node gets the rules that it knows, also while it is down.
-    cluster.network.cut_off(&address(3));
-    pass(1).await;
-    assert_eq!(apply("- {key: a, do: drop}").await.unwrap().version, 2);
-    cluster.network.heal(&address(3));
-    pass(1).await;
-    assert_eq!(
-        apply("- {key: a, do: keyed_hash}").await.unwrap().version,
-        3
-    );
-    for unknown in [mask, "- {key: otel.status_description, do: drop}"] {
-        let refused = apply(unknown).await.unwrap_err();
-        assert_eq!(refused.code, "older_nodes");
-        assert!(refused.message.contains("version: 3."), "{refused}");
-    }
-    let state = same_state(&nodes.each_ref()).await;
-    assert_eq!(required_version(&state), VERSION_0_1);
-    assert_eq!(
-        (state.attributes.rules.len(), state.tenancy.audit.len()),
-        (0, 1)
-    );
-
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    pass(1).await;
-    assert_eq!(apply(mask).await.unwrap().version, 4);
-    let state = same_state(&nodes.each_ref()).await;
-    assert_eq!(required_version(&state), VERSION_0_2);
-    stop_all(nodes).await;
-}
-
-/// The legacy rules are cleared in a second step. When that failed, the same file was taken for done, and nodes of 0.1
-/// went on applying both forms.
-#[tokio::test(start_paused = true)]
-async fn an_unchanged_file_clears_legacy_rules_that_were_left() {
-    let cluster = Cluster::new();
-    let node = cluster.found().await;
-    let yaml = "- {key: a, do: drop}";
-    let applied = apply::<RulesFile>(&node, yaml).await.unwrap();
-    let left = Command::SetAttributes(AttributesChange {
-        expected_version: 1,
-        rules: RulesFile::parse(yaml).unwrap().to_legacy().unwrap(),
-        indexed_keys: Vec::new(),
-    });
-    node.settings().propose(left).await.unwrap();
-    assert_eq!(apply::<RulesFile>(&node, yaml).await.unwrap(), applied);
-    assert!(node.cluster().attributes.rules.is_empty());
-    node.stop().await;
-}
-
-/// A setting that only this test knows. Nodes of 0.1 are taken to read values below 10.
+/// A setting that only this test knows.
 #[derive(Debug, PartialEq)]
 struct Volume(u8);
 
@@ -189,20 +128,11 @@ impl ClusterSetting for Volume {
     fn print(&self) -> String {
         self.0.to_string()
     }
-
-    fn link_version(&self) -> u16 {
-        if self.0 < 10 {
-            VERSION_0_1
-        } else {
-            VERSION_0_2
-        }
-    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_setting_is_stored_compared_recorded_and_gated() {
+async fn a_new_setting_is_stored_compared_and_recorded() {
     let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_1);
     let nodes = cluster.three().await;
     let admin = nodes[0].admin();
     let stale = Update::new(&*admin.settings(), &Volume(3)).unwrap();
@@ -212,37 +142,17 @@ async fn a_new_setting_is_stored_compared_recorded_and_gated() {
         (refused.class, refused.code),
         (ErrorClass::Unavailable, "settings")
     );
-    let refused = apply::<Volume>(&nodes[0], "11").await.unwrap_err();
-    assert_eq!(refused.code, "older_nodes");
     let state = same_state(&nodes.each_ref()).await;
     assert_eq!(Volume::in_force(&*state), Some(Volume(7)));
-    assert_eq!(required_version(&state), VERSION_0_1);
 
-    cluster.network.set_version(&address(3), VERSION_0_2);
     pass(1).await;
     apply::<Volume>(&nodes[0], "11").await.unwrap();
     let state = same_state(&nodes.each_ref()).await;
-    assert_eq!(required_version(&state), VERSION_0_2);
     let note = state.tenancy.audit.back().unwrap();
     assert_eq!(
         [&note.setting, &note.before, &note.after],
         ["volume", "7", "11"]
     );
-    stop_all(nodes).await;
-}
-
-/// Both raised the required version, and the second failed with "required_version is 1 now, not 0".
-#[tokio::test(start_paused = true)]
-async fn two_settings_pass_the_gate_at_the_same_moment() {
-    let cluster = Cluster::new();
-    let nodes = cluster.three().await;
-    assert!(required_version(&nodes[0].cluster()) < VERSION_0_2);
-    let (volume, keys) = tokio::join!(
-        apply::<Volume>(&nodes[1], "11"),
-        apply::<IndexedKeys>(&nodes[1], r#"["region"]"#),
-    );
-    let texts = [volume, keys].map(|stored| stored.unwrap().text);
-    assert_eq!(texts, ["11", r#"["region"]"#]);
     stop_all(nodes).await;
 }
 
@@ -263,22 +173,10 @@ async fn no_key_is_both_indexed_and_named_by_no_index() {
 
 /// Spans reach their primary and its followers with the scan of the node that took them.
 #[tokio::test(start_paused = true)]
-async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {
+async fn each_replica_finds_all_traces_by_an_added_key() {
     let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_1);
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     let (tenant, keys) = (TenantId::default(), r#"["shop.note"]"#);
-    let refused = apply::<IndexedKeys>(&nodes[0].node, keys).await;
-    assert_eq!(refused.unwrap_err().code, "older_nodes");
-    // A dry run passed, and a real one created the tenant before it failed.
-    for consent in [Consent::DryRun, Consent::Change] {
-        let file = LimitsFile::parse("tenants: {shop: {index_keys: 3}}").unwrap();
-        let (tenants, author) = (nodes[0].node.tenants(), Author::default());
-        let refused = tenants.apply_limits(&author, file, consent).await;
-        assert_eq!(refused.unwrap_err().code, "older_nodes");
-    }
-    assert_eq!(nodes[0].node.admin().settings().tenants().len(), 1);
-    cluster.network.set_version(&address(3), VERSION_0_2);
     pass(30).await;
 
     let noted = |trace: u8, id: u8, note| Sent {

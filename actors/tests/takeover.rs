@@ -8,8 +8,8 @@ use bytes::Bytes;
 use spandrel_actors::membership::{NodeStart, settings_dir};
 use spandrel_actors::{Node, StartError};
 use spandrel_model::cold::Lacking;
+use spandrel_model::edits::{AttributeAction, AttributeRule, RulesFile};
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::otlp::{AttributeAction, AttributeRule, RulesFile};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::SearchFilter;
@@ -321,7 +321,7 @@ async fn the_golden_settings_found_a_cluster() {
         name: name.to_owned(),
         text: text.to_owned(),
     };
-    let mut settings = SavedSettings {
+    let settings = SavedSettings {
         routing_key: 0x0102_0304_0506_0708,
         shards: 8,
         replication: 3,
@@ -369,8 +369,7 @@ async fn the_golden_settings_found_a_cluster() {
     store.objects.lock().extend([intact]);
     let node = from_cold(&cluster, 7, TAKE_OVER).await.node;
     assert_ne!(node.cluster().policy.yaml, KEEP_ALL_POLICY);
-    // The new cluster writes the settings that it has got, and its revisions need a newer link version.
-    settings.documents[1] = document("link", "required_version", "6");
+    // The new cluster writes the settings that it has got.
     store.objects.lock().remove(names::SETTINGS);
     turn_on(&node).await;
     let written = SavedSettings::decode(&store.objects.lock()[names::SETTINGS]);

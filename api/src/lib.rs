@@ -35,7 +35,7 @@ mod otlp;
 mod serve;
 mod server;
 mod tempo;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub mod testing;
 mod wire;
 

@@ -432,9 +432,6 @@ pub const FILE_ZIPKIN_BYTES: usize = 16 << 20;
 pub const MAX_FILE_WRAPPERS: usize = 8;
 /// Most bytes of a field's name that the reader of files keeps. The known names have up to 17.
 pub const MAX_FILE_NAME_BYTES: usize = 64;
-/// Milliseconds of silence after which the leader that a node of version 0.1.0 names has lost its leadership: a majority
-/// would have elected another one by then.
-pub const LEADER_SILENT_MS: u64 = 3_000;
 /// Messages that wait in a stream of the query service.
 pub const STREAM_QUEUE: usize = 4;
 
@@ -509,7 +506,7 @@ pub const MAX_COMPARED_ROWS: usize = 20_000;
 pub const MAX_WHOLE_SPANS: usize = 100;
 /// Most spans that a text search in a trace returns.
 pub const MAX_FOUND_SPANS: usize = 10_000;
-/// The conditions that a search understands, as `SearchEnd.level` names them. Add 1 with each new kind of condition.
+/// The conditions that a search understands, as `SearchEnd.level` names them.
 pub(crate) const SEARCH_LEVEL: u32 = 3;
 /// Most bytes of an unknown path for which a browser gets a page. Every address in that page grows with the path's depth.
 pub const MAX_UNKNOWN_PAGE_PATH_BYTES: usize = 1_024;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
+use futures_util::future::try_join_all;
 use spandrel_api::client::Client;
 use spandrel_api::dto::{ClusterNode, ClusterResponse};
 
@@ -130,6 +131,27 @@ impl ClusterProcess {
         let id = self.view(place).await?.asked;
         self.members[place].id = id;
         Ok(())
+    }
+
+    /// Stops all nodes at once.
+    ///
+    /// # Errors
+    /// When a node does not end cleanly.
+    pub async fn stop_all(&mut self) -> anyhow::Result<()> {
+        let stops = self.members.iter_mut().map(|member| member.process.stop());
+        try_join_all(stops).await.map(drop)
+    }
+
+    /// Starts all nodes again at once.
+    ///
+    /// # Errors
+    /// When a node does not get ready.
+    pub async fn restart_all(&mut self) -> anyhow::Result<()> {
+        let starts = self
+            .members
+            .iter_mut()
+            .map(|member| member.process.restart());
+        try_join_all(starts).await.map(drop)
     }
 
     fn advertised_but(&self, place: Option<usize>) -> Vec<SocketAddr> {

@@ -203,11 +203,6 @@ impl NodeProcess {
         self.arguments.push(argument.to_owned());
     }
 
-    /// Removes a flag for the next start.
-    pub fn drop_argument(&mut self, argument: &str) {
-        self.arguments.retain(|known| known != argument);
-    }
-
     /// Gives the next starts these environment variables and no others.
     pub fn set_environment(&mut self, variables: &[(&str, &str)]) {
         let owned = variables

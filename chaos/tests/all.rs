@@ -13,7 +13,6 @@ mod cluster_memory;
 mod cluster_pause;
 mod cluster_recover;
 mod cluster_ten_nodes;
-mod cluster_upgrade;
 mod command_line;
 mod damaged_index;
 mod helm;

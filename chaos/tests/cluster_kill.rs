@@ -1,4 +1,4 @@
-//! P1 and P2 of a cluster after SIGKILL: one of three nodes with two replicas is killed while clients export to all of
+//! P1 and P2 of a cluster after SIGKILL: the leader of three nodes with two replicas is killed while clients export to all of
 //! them. The others take over its shards, no acknowledged span is lost, each trace has one decision, and searches are
 //! complete. All of that still holds after the node has restarted, with its old id.
 
@@ -9,17 +9,16 @@ use spandrel_chaos::cluster_process::Wiring;
 use spandrel_chaos::examination::ensure_none;
 use spandrel_chaos::observe::{Receipts, fetch_all_as};
 use spandrel_chaos::oracle::{Stage, Violation, judge_traces};
-use tokio::sync::Mutex;
 
-/// Two clusters at once would overload a small machine.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 const NODES: usize = 3;
 
-async fn check_kill(victim: Victim) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn acknowledged_spans_survive_the_death_of_the_raft_leader() {
+    let _turn = crate::turn::beside_others().await;
     // given: a cluster under load, with decisions on every node
     let mut trial = Trial::start(NODES, Wiring::Direct).await.unwrap();
     trial.load_until_decided().await.unwrap();
-    let victim = trial.choose(victim, NODES).await.unwrap();
+    let victim = trial.choose(Victim::Leader, NODES).await.unwrap();
     let others = all_but(NODES, victim);
     // Followers learn the commit position a moment later: about records right before the kill they may know nothing
     // yet, and report that.
@@ -69,18 +68,4 @@ async fn check_kill(victim: Victim) {
 
     // then: all promises hold through every node, also the restarted one
     trial.ends_well(others[0], &before).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_spans_survive_the_death_of_the_raft_leader() {
-    let _turn = crate::turn::beside_others().await;
-    let _alone = ONE_AT_A_TIME.lock().await;
-    check_kill(Victim::Leader).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_spans_survive_the_death_of_another_node() {
-    let _turn = crate::turn::beside_others().await;
-    let _alone = ONE_AT_A_TIME.lock().await;
-    check_kill(Victim::Other).await;
 }

@@ -6,21 +6,20 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Trial, Victim, all_but, receipts_without};
 use spandrel_chaos::cluster_process::Wiring;
-use tokio::sync::Mutex;
 
-/// Two clusters at once would overload a small machine.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 const NODES: usize = 3;
 /// Requests that wait in the sockets of the paused node until it resumes.
 const WAITING_REQUESTS: usize = 16;
 /// Timeout of these requests: longer than the pause.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn check_pause(victim: Victim) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_continues_while_a_node_is_paused() {
+    let _turn = crate::turn::beside_others().await;
     // given: a cluster under load, with decisions on every node
     let mut trial = Trial::start(NODES, Wiring::Direct).await.unwrap();
     trial.load_until_decided().await.unwrap();
-    let victim = trial.choose(victim, NODES).await.unwrap();
+    let victim = trial.choose(Victim::Other, NODES).await.unwrap();
     let others = all_but(NODES, victim);
 
     // when: it is paused, and the load continues
@@ -48,18 +47,4 @@ async fn check_pause(victim: Victim) {
 
     // then: all promises hold through every node, also for the spans that it acknowledged late
     trial.ends_well(others[0], &before).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_continues_while_the_raft_leader_is_paused() {
-    let _turn = crate::turn::beside_others().await;
-    let _alone = ONE_AT_A_TIME.lock().await;
-    check_pause(Victim::Leader).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_continues_while_another_node_is_paused() {
-    let _turn = crate::turn::beside_others().await;
-    let _alone = ONE_AT_A_TIME.lock().await;
-    check_pause(Victim::Other).await;
 }

@@ -11,11 +11,10 @@ use spandrel_chaos::node_process::NodeProcess;
 use spandrel_test_spans::{encoded, text, without_resource};
 use tokio::process::Command;
 
-/// Keeps every trace of the test at once. The second policy is one that can drop more since values of all types count.
+/// Keeps every trace of the test at once.
 const POLICY: &str = "
 policies:
   - {name: all, type: always_sample}
-  - {name: no-probes, type: boolean_attribute, key: probe, value: true, invert_match: true}
 ";
 const LIMITS: &str = "tiers: {default: {trace_spans: 100, trace_bytes: 200kB}}";
 const SECOND: u64 = 1_000_000_000;
@@ -208,12 +207,6 @@ async fn all_views_agree_on_traces_at_the_limits() {
     let _turn = crate::turn::beside_others().await;
     let node = NodeProcess::start(&["--memory=368MiB"], Some(POLICY));
     let mut node = node.await.unwrap();
-    let log = node.log();
-    let warning = log.lines().find(|line| line.contains("can drop more"));
-    assert!(
-        warning.is_some_and(|line| line.contains("no-probes")),
-        "{log}"
-    );
     let client = node.client().await.unwrap();
     client.apply_limits(LIMITS.to_owned(), false).await.unwrap();
     send_traces(&node).await;

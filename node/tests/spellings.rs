@@ -91,10 +91,11 @@ fn files_are_read_in_every_encoding() {
         for same in [
             format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes(),
             [b"\xff\xfe".to_vec(), units().collect()].concat(),
-            units().collect(),
         ] {
             assert_eq!(read(&same).as_ref(), Ok(&clean), "{command:?}");
         }
+        let unmarked = read(&Vec::from_iter(units())).unwrap_err();
+        assert!(unmarked.contains("save the file as UTF-8"), "{unmarked}");
         let value = text.find("west").or_else(|| text.find("errors")).unwrap();
         let (before, after) = text.split_at(value);
         let line = format!("line {}", before.lines().count());

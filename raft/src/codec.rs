@@ -24,13 +24,9 @@ pub(crate) enum Kind {
     LogId = 3,
     Entry = 4,
     SnapshotMeta = 5,
-    /// The state without join tokens: read, no longer written.
-    State1 = 6,
-    /// The state without `start_ids` and `leaving`: read, no longer written.
-    State2 = 7,
-    /// The state of a cluster without settings about tenants and access.
+    /// The state without its settings about tenants and access: read, no longer written. 6 and 7 are taken.
     State = 8,
-    /// The state, with those settings after it.
+    /// The state, and those settings after it.
     StateWithTenancy = 9,
     Request = 16,
     Answer = 17,

@@ -19,11 +19,9 @@ const HEAD_BYTES: usize = 2;
 const CHECKSUM_BYTES: usize = 8;
 
 /// Kinds that a node keeps in its log and its snapshot.
-const STORED: [Kind; 9] = [
+const STORED: [Kind; 7] = [
     Kind::StateWithTenancy,
     Kind::State,
-    Kind::State2,
-    Kind::State1,
     Kind::SnapshotMeta,
     Kind::Entry,
     Kind::LogId,
@@ -103,7 +101,7 @@ fn check_value(kind: Kind, bytes: &[u8]) {
         Kind::LogId => check_round_trip::<LogId>(kind, bytes),
         Kind::Entry => check_round_trip::<Entry>(kind, bytes),
         Kind::SnapshotMeta => check_round_trip::<SnapshotMeta>(kind, bytes),
-        Kind::State1 | Kind::State2 | Kind::State | Kind::StateWithTenancy => check_state(bytes),
+        Kind::State | Kind::StateWithTenancy => check_state(bytes),
         Kind::Request | Kind::Answer => check_message(bytes),
     }
 }

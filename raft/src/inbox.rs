@@ -25,7 +25,8 @@ impl Inbox {
     pub(crate) async fn answer(&self, group: &Group, body: RequestBody) -> Answer {
         match body {
             RequestBody::Append(request) => {
-                or_refused(group.append_entries(request).await.map(Answer::Append))
+                let appended = group.append_entries(request).await;
+                or_refused(appended.map(|result| Answer::Append(result.map_err(Into::into))))
             }
             RequestBody::Vote(request) => or_refused(group.vote(request).await.map(Answer::Vote)),
             RequestBody::PreVote(request) => {

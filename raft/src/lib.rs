@@ -21,7 +21,7 @@ pub mod limits;
 pub mod state;
 
 mod codec;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 mod codec_oracle;
 mod error;
 mod inbox;
@@ -40,7 +40,7 @@ mod transport;
 mod types;
 mod voters;
 
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub use codec_oracle::{check_any_message, check_any_stored};
 pub use error::{OpenError, ProposeError, RequestError};
 pub use members::Members;

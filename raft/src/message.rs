@@ -4,7 +4,7 @@
 //! and the sender starts again.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ pub(crate) struct SnapshotChunk {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    Append(AppendEntriesResponse<TypeConfig>),
+    Append(StreamAppendResult<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
     /// The chunk was accepted; the next one may follow.
     SnapshotMore,

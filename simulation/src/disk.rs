@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
-use spandrel_storage::disk::{Disk, MappedFile, SimulatedDisk, Space};
+use spandrel_storage::disk::{Disk, DiskFile, MappedFile, SimulatedDisk, Space};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::clock::SimulatedClock;
@@ -312,11 +311,7 @@ impl SharedState {
         self.canary == Some(Canary::JournalSyncsLie) && in_journal
     }
 
-    fn handle(
-        self: &Arc<Self>,
-        path: &Path,
-        file: Box<dyn StorageBackend>,
-    ) -> Box<dyn StorageBackend> {
+    fn handle(self: &Arc<Self>, path: &Path, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         Box::new(Handle {
             shared: Arc::clone(self),
             path: path.to_owned(),
@@ -334,11 +329,11 @@ const CREATION_SYNCS: u64 = 12;
 struct Handle {
     shared: Arc<SharedState>,
     path: PathBuf,
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn DiskFile>,
     honest_syncs: AtomicU64,
 }
 
-impl StorageBackend for Handle {
+impl DiskFile for Handle {
     fn len(&self) -> io::Result<u64> {
         self.shared.alive()?;
         self.file.len()
@@ -372,13 +367,13 @@ impl StorageBackend for Handle {
 }
 
 impl Disk for ProcessDisk {
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let shared = &self.shared;
         let file = shared.change("create", path, [0; 3], || shared.inner.create(path))?;
         Ok(shared.handle(path, file))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         self.shared.alive()?;
         let file = self.shared.inner.open(path)?;
         Ok(self.shared.handle(path, file))

@@ -1,34 +1,12 @@
-//! Reads protobuf's wire format and the varints of Spandrel's own formats from untrusted bytes.
+//! Reads the numbers and texts of Spandrel's own formats from untrusted bytes.
 
 use spandrel_model::varint::{self, put_varint};
-
-/// Wire types of protobuf.
-pub(crate) const VARINT: u8 = 0;
-pub(crate) const FIXED64: u8 = 1;
-pub(crate) const BYTES: u8 = 2;
-pub(crate) const START_GROUP: u8 = 3;
-pub(crate) const END_GROUP: u8 = 4;
-pub(crate) const FIXED32: u8 = 5;
-
-/// Deepest nesting of unknown groups that is skipped; the same limit as in prost.
-const MAX_GROUP_DEPTH: u32 = 100;
 
 /// A read position. Every read returns `None` when the bytes end or are malformed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wire<'a> {
     bytes: &'a [u8],
     at: usize,
-}
-
-/// The value of a field.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Field<'a> {
-    Varint(u64),
-    Fixed64(u64),
-    Bytes(&'a [u8]),
-    Fixed32(u32),
-    /// A group, which was skipped.
-    Group,
 }
 
 impl<'a> Wire<'a> {
@@ -118,40 +96,6 @@ impl<'a> Wire<'a> {
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.varint()?).ok()?;
         self.take(len)
-    }
-
-    /// The next field of a message, in any valid form.
-    pub(crate) fn field(&mut self) -> Option<(u64, Field<'a>)> {
-        let tag = self.varint()?;
-        let number = tag >> 3;
-        let value = match u8::try_from(tag & 7).ok()? {
-            VARINT => Field::Varint(self.varint()?),
-            FIXED64 => Field::Fixed64(self.u64()?),
-            BYTES => Field::Bytes(self.bytes()?),
-            FIXED32 => Field::Fixed32(self.u32()?),
-            START_GROUP => {
-                self.skip_group(number, MAX_GROUP_DEPTH)?;
-                Field::Group
-            }
-            _ => return None,
-        };
-        Some((number, value))
-    }
-
-    fn skip_group(&mut self, number: u64, depth: u32) -> Option<()> {
-        let depth = depth.checked_sub(1)?;
-        loop {
-            let tag = self.varint()?;
-            match u8::try_from(tag & 7).ok()? {
-                END_GROUP => return (tag >> 3 == number).then_some(()),
-                VARINT => drop(self.varint()?),
-                FIXED64 => drop(self.take(8)?),
-                BYTES => drop(self.bytes()?),
-                FIXED32 => drop(self.take(4)?),
-                START_GROUP => self.skip_group(tag >> 3, depth)?,
-                _ => return None,
-            }
-        }
     }
 }
 

@@ -148,7 +148,7 @@ fn a_frame_from_another_node_has_a_filter() {
     let filters = [
         // The filter came with the frame.
         (scanned.clone().with_sent_filter(&sent.filter), true),
-        // An older node sends none. A frame that has to be opened anyway gets one then.
+        // None came. A frame that has to be opened anyway gets one then.
         (scanned.clone().with_sent_filter(&[]), false),
         (EncodedFrame::parse(sent.bytes.clone()).unwrap(), true),
         (scanned.with_sent_filter(&[9, 9]), false),

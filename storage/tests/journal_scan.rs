@@ -424,7 +424,7 @@ fn a_scan_of_version_3_is_read_with_its_targets_and_links() {
         [TraceId([7; 16]), TraceId([8; 16])]
     );
 
-    // A node that gets the scan of 0.2 reads the frame itself.
+    // A node that gets a scan of another version reads the frame itself.
     let mut released = Bytes::from_static(include_bytes!("golden/journal-scan-2.bin"));
     let length = u32::from_le_bytes(released.split_to(4)[..].try_into().unwrap());
     let frame = released.split_to(length as usize);

@@ -50,9 +50,6 @@ impl LateKeep {
 #[derive(Debug, Default)]
 pub(crate) struct LateKeeps {
     notes: BTreeMap<(TenantId, TraceId), LateKeep>,
-    /// A primary of 0.2 renews no notes, and gives a recall up after seconds. While one leads, the notes of traces that were
-    /// dropped at first are held if they were kept after this time.
-    pub(crate) held_after: Option<UnixNanos>,
     /// The newest keep that may have lost spans for want of room. The primary renews this note too.
     given_up: Option<LateKeep>,
     /// The last doubt that was removed for want of room. It matters only if the primary fails before it has an answer.
@@ -109,13 +106,13 @@ impl LateKeeps {
         }
     }
 
-    /// Notes a repeated verdict if it has a mark, or if a primary of 0.2 may have given its recall up.
+    /// Notes a repeated verdict if it has a mark.
     pub(crate) fn add_repeated(&mut self, record: &VerdictRecord, at: Lsn, now: UnixNanos) {
         match record.recall_mark() {
             _ if record.verdict == Verdict::Drop => {}
             Some(RecallMark::GivenUp) => self.give_up(record, Some(at), now),
-            None if !is_held(record, self.held_after) => {}
-            _ => self.add(record, at, now),
+            None => {}
+            Some(_) => self.add(record, at, now),
         }
     }
 
@@ -210,22 +207,8 @@ impl LateKeeps {
         if let Some(late) = &mut self.given_up {
             late.at.take_if(|_| now.since(late.noted_at) > age);
         }
-        self.notes.retain(|_, late| {
-            // A held note must not keep the journal from being trimmed, and lasts its minute under the next primary.
-            if now.since(late.noted_at) > age / 2 && is_held(&late.record, self.held_after) {
-                (late.at, late.noted_at) = (None, now);
-            }
-            now.since(late.noted_at) <= age
-        });
+        self.notes.retain(|_, late| now.since(late.noted_at) <= age);
     }
-}
-
-/// Whether a keep is young enough to be held, and has replaced the drop of an earlier term.
-fn is_held(keep: &VerdictRecord, held_after: Option<UnixNanos>) -> bool {
-    let first = keep.references.first();
-    held_after.is_some_and(|after| keep.decided_at > after)
-        && keep.follows_drop()
-        && first.is_some_and(|first| first.term() < keep.input_lsn.term())
 }
 
 #[cfg(test)]
@@ -258,29 +241,6 @@ mod tests {
         VerdictRecord {
             trace_id,
             ..keep.clone()
-        }
-    }
-
-    #[test]
-    fn a_keep_after_a_drop_is_held_for_the_window_while_an_older_node_leads() {
-        for (trigger, held_after, expected) in [
-            (Trigger::LateSpan, Some(UnixNanos(0)), 1),
-            (Trigger::LateSpan, None, 0),
-            (Trigger::EarlyKeep, Some(UnixNanos(0)), 0),
-        ] {
-            let (keep, mut notes) = (
-                keep(trigger),
-                LateKeeps {
-                    held_after,
-                    ..LateKeeps::default()
-                },
-            );
-            let after = |seconds| keep.decided_at.plus(seconds * SECOND);
-            notes.add_repeated(&keep, keep.input_lsn, after(0));
-            assert_eq!(resumed(&mut notes, after(800)), (expected, 0));
-            assert_eq!(notes.low_water(), None);
-            notes.held_after = held_after.map(|_| after(100));
-            assert_eq!(resumed(&mut notes, after(1_000)), (0, 0));
         }
     }
 

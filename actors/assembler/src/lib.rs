@@ -5,8 +5,7 @@
 //! An entry holds facts about the trace, a row of 17 bytes per span to recognise duplicates, and the lsns of the
 //! records that contain its spans. It never holds the bytes of spans: at full load they would use up any memory budget
 //! within seconds, and a slice of a request keeps the whole request in memory. The pager, fetches by id and searches
-//! read spans from the journal instead. That costs about 0.5 us of decompression per kept span
-//! (`cargo bench -p spandrel-storage --bench journal decode`).
+//! read spans from the journal instead. That costs about 0.5 us of decompression per kept span.
 
 #![allow(missing_docs)] // internal to the node; comments would repeat most names
 

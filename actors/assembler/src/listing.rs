@@ -50,8 +50,6 @@ pub struct PartialTraces {
     pub doubted_at: Option<UnixNanos>,
     /// The last arrival of a span whose live trace may have such a drop, as the search for this query has found.
     pub unheard_at: Option<UnixNanos>,
-    /// A node of 0.2 leads the shard, so the page of a keep after a drop may lack even the records that this replica has.
-    pub has_older_primary: bool,
 }
 
 impl ShardState {
@@ -106,7 +104,6 @@ impl ShardState {
                 .newest_pending(tenant)
                 .max(unheard_at(false)),
             unheard_at: unheard_at(true),
-            has_older_primary: self.late_keeps.held_after.is_some(),
         }
     }
 

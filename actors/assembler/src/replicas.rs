@@ -24,13 +24,6 @@ impl ShardState {
         entry.is_some_and(|entry| entry.repeated_only)
     }
 
-    /// When a client's spans of a trace have arrived, if it was decided before.
-    #[must_use]
-    pub fn late_since(&self, tenant: &TenantId, trace_id: TraceId) -> Option<UnixNanos> {
-        let entry = self.entry(tenant, trace_id)?;
-        (entry.partial && !entry.repeated_only).then_some(entry.received_at)
-    }
-
     /// Applies the verdicts of a record that repeats them for joining replicas. These replicas have the traces open, or
     /// know them as dropped from an earlier time in the shard.
     pub fn apply_repeated_verdicts(
@@ -114,12 +107,6 @@ impl ShardState {
             self.late_keeps.add(&earlier.record, at, now);
         }
         may_lack
-    }
-
-    /// Sets the time after which keeps that replace a drop stay noted: the start of the recovery window, while a node of 0.2
-    /// leads the shard.
-    pub fn hold_late_keeps(&mut self, after: Option<UnixNanos>) {
-        self.late_keeps.held_after = after;
     }
 
     /// Remembers a doubt of a follower, in case it leads the shard next.

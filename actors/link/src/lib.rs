@@ -12,7 +12,7 @@ mod meters;
 mod no_link;
 mod protocol;
 mod session;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub mod testing;
 mod transport;
 
@@ -30,7 +30,7 @@ pub use hub::peer_table::NodeIdentity;
 pub use hub::{Hub, HubError, HubOptions};
 pub use link_factory::{LinkFactory, LinkIdentity, LinkStartError};
 pub use no_link::{NoLink, NoLinks};
-pub use protocol::hello::{NEWEST_VERSION, OLDEST_VERSION};
+pub use protocol::hello::{OTHER_PROTOCOL_ADVICE, PROTOCOL};
 pub use transport::streams::{Incoming, LinkStream, Streams};
 pub use transport::tcp::TcpStreams;
 pub use transport::tls::{LinkPem, LinkTls, PeerCertificate};
@@ -96,17 +96,6 @@ impl PeerService {
         Self::DryRuns,
     ];
 
-    /// The first protocol version with this service.
-    #[must_use]
-    pub fn since(self) -> u16 {
-        match self {
-            Self::Raft | Self::Shards | Self::Query | Self::Membership => 1,
-            Self::Copies | Self::Pages | Self::Inventory => 2,
-            Self::Tenants => 4,
-            Self::Cold | Self::Counts | Self::Flows | Self::DryRuns => 5,
-        }
-    }
-
     /// Decodes the number on the wire.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
@@ -133,8 +122,7 @@ pub enum LinkError {
         /// The reason, for people.
         reason: String,
     },
-    /// The node refused the call: it belongs to another cluster, does not speak this version, or does not understand
-    /// the request.
+    /// The node refused the call: it belongs to another cluster, or does not understand the request.
     #[error("node {} refused: {reason}", to.0)]
     Refused {
         /// The node; 0 when only an address is known.
@@ -142,6 +130,9 @@ pub enum LinkError {
         /// The reason, for people.
         reason: String,
     },
+    /// The node at an address speaks this protocol instead of [`PROTOCOL`].
+    #[error("it speaks protocol {0} and this node {PROTOCOL}: {OTHER_PROTOCOL_ADVICE}")]
+    OtherProtocol(u16),
     /// The message is over [`MAX_LINK_MESSAGE_BYTES`]; it was not sent.
     #[error("{bytes} bytes are over the limit of {MAX_LINK_MESSAGE_BYTES} for one message")]
     TooLarge {
@@ -159,8 +150,6 @@ pub struct Reachability {
     pub last_heard: Instant,
     /// The boot counter that the node sent when it connected: it grows with each start. 0 before that.
     pub boot: u64,
-    /// The version of the links that both nodes speak; 0 before the first session.
-    pub version: u16,
 }
 
 /// The nodes that this node should be connected to, without itself.
@@ -197,23 +186,12 @@ pub trait Link: Send + Sync + 'static {
     /// The peers and their state, updated after each change.
     fn peers(&self) -> watch::Receiver<Peers>;
 
-    /// Whether a node is connected with an earlier link version than this one.
-    fn is_older(&self, node: NodeId, version: u16) -> bool {
-        self.peers()
-            .borrow()
-            .get(&node)
-            .is_some_and(|peer| peer.connected && peer.version < version)
-    }
-
     /// Sets the nodes to connect to, with their link addresses. Sessions with all other nodes end.
     fn set_peers(&self, peers: BTreeMap<NodeId, String>);
 
     /// Isolates this node: all sessions end, no new ones begin, and other nodes receive this reason. `None` ends the
     /// isolation.
     fn set_isolated(&self, reason: Option<String>);
-
-    /// From now on refuses nodes that speak only older versions of the links, and ends their sessions.
-    fn require_version(&self, _version: u16) {}
 
     /// The bytes of requests, responses and pings that were sent to each node since the last call. Handshakes and the
     /// headers of TLS and TCP are not counted.

@@ -190,7 +190,6 @@ pub fn options(
         boot,
         advertised: address.to_owned(),
         streams,
-        newest_version: super::NEWEST_VERSION,
         seed,
         halt: Arc::new(|reason| panic!("halted: {reason}")),
     }

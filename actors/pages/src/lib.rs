@@ -28,7 +28,7 @@ mod value_indexer;
 
 pub use erasure::{has_erased, remove_outdated_indexes, rewrite_block};
 pub use error::WriteError;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub use pager::check_any;
 pub use pager::{Compared, SpansFrom, commit_pages};
 pub use pages::{FlushError, PageParts, Pages};

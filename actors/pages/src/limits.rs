@@ -112,9 +112,9 @@ pub const SHIPMENT_APPLY_WAIT_MS: u64 = 2_000;
 pub const SHIPMENT_RETRY_MS: u64 = 50;
 /// Additional milliseconds that a follower waits for the pages of a primary before it builds them itself.
 pub const SHIPMENT_GRACE_MS: u64 = 10_000;
-/// Milliseconds between two attempts to look for the earlier spans of traces in a block of 0.2, while a holder is down.
+/// Milliseconds between two attempts to find the earlier spans of a migrated block's traces, while a holder is down.
 pub const EARLIER_PARTS_PAUSE_MS: u64 = 1_000;
-/// Most milliseconds between two attempts to examine a block of 0.2, while the disk fails or is full.
+/// Most milliseconds between two attempts to migrate a block, while the disk fails or is full.
 pub const MAX_EXAMINING_PAUSE_MS: u64 = 60_000;
 /// Erased traces that are looked up at once: their locations are in memory together.
 pub const ERASED_LOOKUPS: usize = 1_000;

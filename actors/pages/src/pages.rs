@@ -133,13 +133,10 @@ impl Pages {
     }
 
     /// Begins to merge the summaries in the blocks of older versions. To be called once the catalogue is open.
-    pub fn merge_released(&self, cluster: Arc<dyn StoredTraces>) {
+    pub fn migrate(&self, cluster: Arc<dyn StoredTraces>) {
         let shared = &self.parts.shared;
         shared.storage.unexamined.set(Unexamined::ALL);
-        shared.spawn_job(
-            "pages",
-            crate::pager::merge_released(Arc::clone(shared), cluster),
-        );
+        shared.spawn_job("pages", crate::pager::migrate(Arc::clone(shared), cluster));
     }
 
     /// Writes all kept traces to blocks and adds them to the indexes.

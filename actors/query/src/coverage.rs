@@ -43,7 +43,7 @@ pub(crate) enum Gap {
     JournalBytes(u64),
     #[error("old hours expired, moved or were rewritten during the query: repeat it")]
     Rewritten,
-    /// Nodes of 0.2 send the same text, by which the coordinator knows this gap.
+    /// The coordinator knows this gap of another node by its text.
     #[error(
         "this node got its replicas recently, and dropped traces are not copied: \
              those from before are left out until the recovery window has passed"

@@ -29,6 +29,6 @@ mod store;
 pub use coordinator::{Coordinator, CoordinatorParts};
 pub use coverage::NEXT_PAGE_GOES_ON;
 pub use server::QueryServer;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub use server::message_oracle::check_any;
-pub use store::{QueryPort, ServedTerms, UpgradeNote};
+pub use store::{QueryPort, ServedTerms};

@@ -61,12 +61,6 @@ pub const SIFTED_TOGETHER: usize = 256;
 /// Most parts that the value run of an archive may name for a search in the order of durations to read them all. With
 /// more, it reads the parts with the longest traces first.
 pub const FEW_NAMED_PARTS: usize = 8;
-/// Traces that a step of a search for the slowest ones reads at least from a node of version 0.1: each costs a question.
-pub const SLOWEST_STEP_TRACES: usize = 100;
-/// Deepest nesting of a condition in a question of version 0.1; prost stops at about 50.
-pub const MAX_PREDICATE_DEPTH: usize = 32;
-/// Parts of such a condition: each is evaluated on every span.
-pub const MAX_PREDICATE_NODES: usize = 256;
 /// Missing parts of a response that are listed with a time range each. If there are more, it lists one per node,
 /// because people read them.
 pub const MAX_MISSING_PARTS: usize = 64;
@@ -315,11 +309,6 @@ pub const KNOWN_SERVICE_MINUTES: u32 = 24 * 60;
 pub const PROMOTION_TRIES: usize = 50;
 /// Milliseconds between these attempts: about a commit.
 pub const PROMOTION_PAUSE_MS: u64 = 20;
-/// Summaries that are read at once in the search for traces that 0.2 has kept without their dropped spans.
-pub const OLDER_KEEPS_SUMMARIES: usize = 4_096;
-/// Milliseconds after which that search is repeated if it has failed, as it does while shards move. Each pause is
-/// half as long again as the one before.
-pub const OLDER_KEEPS_PAUSE_MS: u64 = 3_000;
 /// Most bytes of journal since the first span of a trace that is kept as a linked one. Until its page is written, a
 /// restart replays them.
 pub const MAX_LINKED_JOURNAL_BYTES: u64 = 2 << 30;

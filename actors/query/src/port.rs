@@ -3,14 +3,13 @@
 use async_trait::async_trait;
 use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
 use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
-use spandrel_model::settings::VERSION_0_3;
 
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::{Erasure, Limit};
@@ -190,11 +189,6 @@ impl StoredTraces for Coordinator {
                 .contains(shard)
     }
 
-    fn older_primary(&self, shard: ShardId) -> Option<NodeId> {
-        let primary = self.state().shard(shard)?.primary;
-        self.is_older(primary, VERSION_0_3).then_some(primary)
-    }
-
     fn moved_before(&self) -> Bucket {
         self.local().cold_settings().moved_before()
     }
@@ -205,11 +199,6 @@ impl StoredTraces for Coordinator {
         trace_id: TraceId,
         before: Option<Lsn>,
     ) -> Result<(TraceLookup, bool), PortError> {
-        if before.is_some() && self.has_older_member() {
-            return Err(PortError::internal(
-                "a node of 0.2 cannot tell earlier spans from later ones",
-            ));
-        }
         let fetch = Fetch {
             before,
             ..Fetch::whole(tenant, trace_id)

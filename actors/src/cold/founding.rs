@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{
-    ClusterSetting, ColdOrigin, ColdTier, Difference, Kind, StoredSettings, Update, VERSION_0_2,
+    ClusterSetting, ColdOrigin, ColdTier, Difference, Kind, StoredSettings, Update,
 };
 use spandrel_model::tenancy::Author;
 use spandrel_raft::limits::MAX_DOCUMENT_BYTES as COMMAND_TEXT_BYTES;
@@ -152,7 +152,6 @@ impl Founding {
             }
             decoded => decoded.map_err(failed)?.map_err(failed)?,
         };
-        check_version(&settings)?;
         // A new machine with a wrong year would otherwise delete every archive.
         if let Some(hour) = trusted_hour(&store, options.bucket_nanos)
             .await
@@ -199,7 +198,6 @@ impl Founding {
     async fn import_all(&self, changes: &Changes) -> Result<(), PortError> {
         let (settings, state) = (&self.settings, changes.member.settings.state());
         let (author, unrecorded) = (Author::default(), Difference::default());
-        changes.require(&author, VERSION_0_2).await?;
         let mut actions = Vec::new();
         if state.attributes.rules != settings.legacy_rules {
             actions.push(Action::SetAttributes(AttributesChange {
@@ -281,22 +279,6 @@ fn document_actions<'a>(documents: impl Iterator<Item = &'a SavedDocument>) -> V
     }
     actions.extend((!changes.is_empty()).then_some(Action::SetDocuments { changes }));
     actions
-}
-
-/// Refuses settings that this program might not obey, as the links would refuse it as a member.
-fn check_version(settings: &SavedSettings) -> Result<(), StartError> {
-    let mut documents = settings.documents.iter();
-    let required = documents.find(|one| one.kind == Kind::LINK.stored_as);
-    if required.is_none_or(|one| {
-        one.text
-            .parse()
-            .is_ok_and(|of: u16| of <= spandrel_link::NEWEST_VERSION)
-    }) {
-        return Ok(());
-    }
-    Err(failed(
-        "the store has settings of a newer version of Spandrel: start that version",
-    ))
 }
 
 /// Accepts a used directory only if the same flags have founded its cluster, so that a service can keep its command line.

@@ -50,7 +50,7 @@ impl ColdNode {
     }
 
     async fn begin_revisions(&self) -> Result<(), ColdError> {
-        if self.settings().revisions.is_some() || !self.uses_revisions() {
+        if self.settings().revisions.is_some() || self.settings().is_read_only {
             return Ok(());
         }
         self.advance_revision(&self.own_store().await?).await

@@ -22,7 +22,6 @@
 //! holds a lock that ingest needs while it waits for the store.
 
 mod adoption;
-mod continued;
 mod coverage;
 mod download;
 mod erasure;
@@ -34,6 +33,7 @@ mod inventory;
 mod leader;
 mod losses;
 mod manifests;
+mod migrate;
 mod mover;
 mod ownership;
 mod peers;
@@ -110,7 +110,7 @@ pub(crate) struct ColdNode {
     restoring: tokio::sync::Mutex<restore::Restored>,
     /// Held while archives are written again.
     rewriting: tokio::sync::Mutex<()>,
-    healing: erasure::Healing,
+    healing: migrate::Healing,
     leading: Mutex<leader::Leading>,
     losses: losses::Losses,
     work: work::Work,
@@ -143,7 +143,7 @@ impl ColdNode {
             adopting: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
             rewriting: tokio::sync::Mutex::default(),
-            healing: erasure::Healing::default(),
+            healing: migrate::Healing::default(),
             leading: Mutex::default(),
             losses: losses::Losses::default(),
             work: work::Work::default(),

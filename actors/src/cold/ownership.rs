@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_model::settings::{
-    ClusterSetting, ColdRevision, ColdSweeps, ColdTier, OwnRevisions, Update, VERSION_0_3,
+    ClusterSetting, ColdRevision, ColdSweeps, ColdTier, OwnRevisions, Update,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{ColdSettings, Store, StoreError};
@@ -196,11 +196,6 @@ impl ColdNode {
         Ok(())
     }
 
-    /// Whether the cluster has revisions, or can begin them.
-    pub(super) fn uses_revisions(&self) -> bool {
-        !self.settings().is_read_only && self.changes.check_nodes(VERSION_0_3).is_ok()
-    }
-
     /// Checks the store, and returns the update for the revision after that of `state`; `None` without revisions. The
     /// caller stores it, and then calls [`Self::write_revision`].
     pub(super) async fn next_revision(
@@ -210,7 +205,7 @@ impl ColdNode {
     ) -> Result<Option<Update>, ColdError> {
         self.write_revision(own).await?;
         let next = || self.revision_after(state, None, 1);
-        self.uses_revisions().then(next).transpose()
+        (!self.settings().is_read_only).then(next).transpose()
     }
 
     /// The update for a revision that lies `step` beyond the cluster's, and beyond `stored`.

@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 use spandrel_model::cold::NodeStorage;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, UnixNanos};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::limits::MAX_SUSPECT_OBJECTS;
 use spandrel_runtime::wire::cold_answer::Body as Answer;
@@ -104,19 +103,13 @@ impl ColdNode {
             .collect()
     }
 
-    /// Whether a node is too old to look for lost archives.
-    pub(super) fn ignores_losses(&self, node: NodeId) -> bool {
-        self.member.link.is_older(node, VERSION_0_3)
-    }
-
     /// The objects that the queries of any node could not read. Only a read shows damage that keeps the size.
     pub(super) async fn all_suspects(&self) -> Result<BTreeSet<String>, ColdError> {
         let request = Request::Suspects(wire::ColdSuspectsRequest {});
         let mut all = self.losses.suspects();
-        for (node, answer) in self.ask_all(&request, COLD_CALL_MS).await {
+        for (_, answer) in self.ask_all(&request, COLD_CALL_MS).await {
             match answer {
                 Ok(Answer::Suspects(suspects)) => all.extend(suspects.objects),
-                _ if self.ignores_losses(node) => {}
                 _ => {
                     return Err(ColdError::Later(
                         "a node has not told which archives it found damaged",
@@ -127,7 +120,7 @@ impl ColdNode {
         Ok(all)
     }
 
-    /// Those of some shards of an hour that no other node says it is archiving. Nodes of 0.2 do not say.
+    /// Those of some shards of an hour that no other node says it is archiving.
     pub(super) async fn left_by_others(&self, bucket: Bucket, shards: &ShardSet) -> ShardSet {
         if shards.is_empty() {
             return ShardSet::default();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::cold::Lacking;
 use spandrel_model::error::PortError;
-use spandrel_model::settings::{ClusterSetting, ColdTier, Update, VERSION_0_2, longest_retention};
+use spandrel_model::settings::{ClusterSetting, ColdTier, Update, longest_retention};
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -42,7 +42,6 @@ impl ColdNode {
             let message = "a cluster needs a store that all nodes reach: name its URL, such as s3://BUCKET/PREFIX";
             return Err(PortError::invalid("url", message));
         }
-        self.changes.check_nodes(VERSION_0_2)?;
         self.claim(&state, tier.url.as_deref(), lacking).await?;
         self.try_deletion(tier.url.as_deref()).await?;
         if let Some(url) = &tier.url {

@@ -111,10 +111,6 @@ impl ColdNode {
         };
         let nodes = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
         for (node, nodes_done) in state.nodes.keys().zip(0..) {
-            // Each of the other nodes checks all hours.
-            if task == ColdTask::Verify && self.ignores_losses(*node) {
-                continue;
-            }
             let progress = ColdProgress {
                 nodes_done,
                 nodes,
@@ -201,7 +197,7 @@ impl ColdNode {
             ColdTask::MoveAll => self.move_now(true, progress).await,
             ColdTask::Restore => self.restore(Some(progress)).await,
             ColdTask::Verify => self.verify_all_hours(progress).await,
-            ColdTask::Unknown => Err(ColdError::Node("it runs an older version".to_owned())),
+            ColdTask::Unknown => Err(ColdError::Node("the task is unknown".to_owned())),
         }
     }
 }

@@ -154,8 +154,6 @@ impl ControllerState {
             self.arguments.link.set_peers(peers.clone());
             self.arguments.peers = peers;
         }
-        let required = spandrel_runtime::required_version(cluster);
-        self.arguments.link.require_version(required);
     }
 
     /// Registers again if the cluster marked this node down. Stops the process if the node was removed from the

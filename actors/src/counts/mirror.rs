@@ -33,7 +33,7 @@ impl CountsNode {
                 round = Instant::now();
             }
             let begun = std::mem::take(&mut unfinished);
-            for node in self.member.serving::<CountsRequest>() {
+            for node in self.member.connected() {
                 let is_wanted =
                     is_due || begun.contains(&node) || !self.shared.counts.is_current(node);
                 if is_wanted && self.pull(node).await == Some(Pulled::Part) {
@@ -49,7 +49,7 @@ impl CountsNode {
     /// Asks the other nodes to pull now, and waits for them briefly.
     pub(super) async fn announce(&self) {
         let body = || Body::Announcement(wire::CountsAnnouncement {});
-        let calls = self.member.serving::<CountsRequest>().into_iter();
+        let calls = self.member.connected().into_iter();
         join_all(calls.map(|node| self.call(node, body()))).await;
     }
 

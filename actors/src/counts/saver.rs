@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge};
-use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::services::{Counted, Minute, Propagation, PropagationCheck, Subject};
 use spandrel_runtime::{Shared, Stage, backlog_in, first_unsaved};
@@ -67,7 +66,6 @@ impl CountsNode {
             let is_due = last.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
             if is_due || counts.table.lock().is_filling() {
                 last = Instant::now();
-                self.note_older_nodes();
                 let _ = self.save().await;
             }
         }
@@ -90,20 +88,6 @@ impl CountsNode {
                 .shared
                 .block(Stage::Count, move || backlog_in(&journal, period));
             counts.backlogs.add((node, since), backlog.await, true);
-        }
-    }
-
-    /// Notes the gaps of nodes of 0.1, which cannot do so themselves.
-    fn note_older_nodes(&self) {
-        let (counts, now) = (&self.shared.counts, self.shared.env.now());
-        let peers = Arc::clone(&self.member.link.peers().borrow());
-        let is_old = |version: u16| (1..PeerService::Counts.since()).contains(&version);
-        let old = peers
-            .iter()
-            .filter(|(_, it)| it.connected && is_old(it.version));
-        let old = old.map(|(node, _)| gap(*node, UnixNanos(0), now, GapCause::OldVersion));
-        for gap in old {
-            counts.losses.note(gap);
         }
     }
 
@@ -178,7 +162,7 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
     match state.origin.replace(overview.own) {
         None => {
             let own = overview.origins.get(&overview.own);
-            // A process in between may have been unable to write the store, or may have been of version 0.1.
+            // A process in between may have been unable to write the store.
             let may_lack = |own: &&Origin| {
                 !own.is_closed || (1..state.boot.saturating_sub(1)).contains(&own.boot)
             };

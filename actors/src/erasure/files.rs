@@ -157,7 +157,8 @@ impl Eraser {
             Ok(None) => Ok(()),
             Ok(Some(false)) => {
                 return Err(
-                    "it is of version 0.2, and the upgrade has not examined it yet".to_owned(),
+                    "an earlier release has written it, and the upgrade has not examined it yet"
+                        .to_owned(),
                 );
             }
             Ok(Some(true)) => {

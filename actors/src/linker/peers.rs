@@ -60,7 +60,7 @@ impl Peers {
 
     /// The other members that can be reached.
     pub(super) fn others(&self) -> Vec<NodeId> {
-        self.member.serving::<FlowsRequest>()
+        self.member.connected()
     }
 
     /// Sends notes without waiting. They are lost if the node does not answer.

@@ -6,7 +6,6 @@ use spandrel_model::amount::counted;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::state::{JoinToken, NodeState};
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::Env;
@@ -51,7 +50,6 @@ impl Member {
             leader,
             silent_for: silent_for.collect(),
             versions,
-            is_older: &|node| self.link.is_older(node, VERSION_0_3),
         })
     }
 
@@ -123,14 +121,19 @@ impl Member {
             );
             return Err(refused("only_copy", message));
         }
-        // All steps follow from the state that was checked, so they fail if a shard has changed since.
+        // All steps follow from the state that was checked. If the controller has changed a shard since, all is checked again.
         let mut planned = ClusterState::clone(&state);
         while let Some(command) = release_shards(&planned, node, now) {
             tracing::warn!(node = id, %command, "shards stop waiting for a node that is removed");
             planned
                 .apply(&command)
                 .map_err(|conflict| unavailable(conflict.into()))?;
-            self.settings.propose(command).await.map_err(unavailable)?;
+            match self.settings.propose(command).await {
+                Err(ProposeError::Conflict(Conflict::ShardChanged { .. })) => {
+                    return Box::pin(self.remove(node, accepts_loss, now)).await;
+                }
+                outcome => outcome.map_err(unavailable)?,
+            };
         }
         let command = Command::RemoveNode {
             node,

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::Member;
 
-/// The refusal of a request that only a later version knows.
+/// The refusal of a request without a body.
 pub(crate) const UNKNOWN_REQUEST: &str = "it does not know the request";
 
 /// The request of a service.
@@ -77,18 +77,6 @@ impl Member {
         request: &R,
         limit_ms: u64,
     ) -> Answered<R> {
-        let version = self
-            .link
-            .peers()
-            .borrow()
-            .get(&node)
-            .map(|peer| peer.version);
-        if version.is_some_and(|version| (1..R::SERVICE.since()).contains(&version)) {
-            return Err(format!(
-                "it runs an older version that has no {}",
-                R::SUBJECT
-            ));
-        }
         let (request, deadline) = (
             request.encode_to_vec().into(),
             Duration::from_millis(limit_ms),
@@ -116,12 +104,10 @@ impl Member {
         nodes.into_iter().zip(join_all(calls).await).collect()
     }
 
-    /// The other members that are connected and have the service.
-    pub(crate) fn serving<R: PeerRequest>(&self) -> Vec<NodeId> {
+    /// The other members that are connected.
+    pub(crate) fn connected(&self) -> Vec<NodeId> {
         let peers = Arc::clone(&self.link.peers().borrow());
-        let serving = peers
-            .iter()
-            .filter(|(_, peer)| peer.connected && peer.version >= R::SERVICE.since());
+        let serving = peers.iter().filter(|(_, peer)| peer.connected);
         serving.map(|(node, _)| *node).collect()
     }
 

@@ -12,22 +12,15 @@ use spandrel_runtime::wire::refusal::Reason;
 use tokio::sync::Semaphore;
 
 use super::Member;
-use super::message::{Answer, Description, Join, Joined, Protocols, Refused, Request};
+use super::message::{Answer, Description, Join, Joined, Refused, Request};
 use super::token::{JoinSecret, is_valid_token};
 use crate::limits::{MAX_PEER_CALLS, RUNNING_CALL_MS};
 use crate::node::NodeOptions;
-
-/// The versions of the protocol between nodes (membership, shards, queries) that this program speaks.
-const PROTOCOLS: Protocols = Protocols {
-    oldest: 1,
-    newest: 1,
-};
 
 /// Describes this program.
 pub(crate) fn describe() -> Description {
     Description {
         program_version: env!("CARGO_PKG_VERSION").to_owned(),
-        protocols: PROTOCOLS,
     }
 }
 
@@ -227,22 +220,11 @@ fn join_address(join: &Join) -> &str {
     &join.addresses.link
 }
 
-/// Compares protocol versions, clusters and numbers of shards. Each refusal names the values of both sides.
+/// Compares clusters and numbers of shards. Each refusal names the values of both sides.
 fn check_compatible(join: &Join, state: &ClusterState) -> Result<(), Refused> {
     if !state.is_seeded() {
         let message = "this member does not know the cluster's settings yet";
         return Err(refused(Reason::Unavailable, message));
-    }
-    let ours = describe();
-    if !join.program.protocols.overlap(ours.protocols) {
-        let message = format!(
-            "the node runs version {} with protocol {}, this member version {} with protocol {}: upgrade the older one",
-            join.program.program_version,
-            join.program.protocols,
-            ours.program_version,
-            ours.protocols
-        );
-        return Err(refused(Reason::Version, message));
     }
     let cluster = state.cluster_id;
     if let Some(theirs) = join.cluster_id.filter(|theirs| *theirs != cluster) {
@@ -337,19 +319,6 @@ mod tests {
         assert_eq!(reason, Reason::Shards);
         assert!(
             message.contains("128") && message.contains("64"),
-            "{message}"
-        );
-        let program = Description {
-            program_version: "9.9.9".to_owned(),
-            protocols: Protocols {
-                oldest: 7,
-                newest: 8,
-            },
-        };
-        let (reason, message) = refusal(Join { program, ..join() });
-        assert_eq!(reason, Reason::Version);
-        assert!(
-            message.contains("7 to 8") && message.contains("9.9.9"),
             "{message}"
         );
         let fresh = check_compatible(&join(), &ClusterState::default()).unwrap_err();

@@ -124,7 +124,7 @@ pub(super) fn reason_of(error: LinkError) -> String {
         LinkError::Unreachable { reason, .. } => format!("cannot be reached: {reason}"),
         LinkError::NoAnswer { reason, .. } => format!("did not answer: {reason}"),
         LinkError::Refused { reason, .. } => format!("refused: {reason}"),
-        error @ LinkError::TooLarge { .. } => error.to_string(),
+        error @ (LinkError::OtherProtocol(_) | LinkError::TooLarge { .. }) => error.to_string(),
     }
 }
 

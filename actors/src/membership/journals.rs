@@ -13,7 +13,7 @@ use spandrel_runtime::Shared;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
-use super::message::{Answer, Reason, Request};
+use super::message::{Answer, Request};
 use crate::limits::{COMPARE_JOURNALS_MS, COMPARE_RETRY_MS, REJOIN_CALL_MS};
 use crate::node::{StartError, start_error};
 
@@ -54,15 +54,9 @@ impl Member {
             .map(|node| self.ask(*node, request, REJOIN_CALL_MS));
         let answers = join_all(asked).await;
         for (node, answer) in others.into_iter().zip(answers) {
-            let ahead = match answer {
-                Some(Answer::JournalAhead(shards)) => shards,
-                // An older program does not know the question.
-                Some(Answer::Refused(refused)) if refused.reason == Reason::Invalid => {
-                    BTreeMap::new()
-                }
-                _ => continue,
-            };
-            comparison.answers.insert(node, ahead);
+            if let Some(Answer::JournalAhead(shards)) = answer {
+                comparison.answers.insert(node, shards);
+            }
         }
     }
 

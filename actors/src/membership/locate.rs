@@ -129,8 +129,6 @@ impl Member {
             .await?
         {
             Answer::Refused(refused) if refused.reason == Reason::Running => Some(refused.message),
-            // The asker knows the question, so this is another program.
-            Answer::Refused(_) => Some(format!("node {} is running with an older release", node.0)),
             _ => None,
         }
     }

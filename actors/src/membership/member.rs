@@ -10,12 +10,10 @@ use spandrel_cluster::outdated::LastWrites;
 use spandrel_link::{Link, LinkClass, LinkIdentity, PeerService};
 use spandrel_model::ids::{NodeId, Term};
 use spandrel_model::policy::PolicySet;
-use spandrel_model::settings::{ClusterSetting, PolicyFile};
-use spandrel_model::tenancy::Author;
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::state::{NodeRegistration, ShardRecord};
-use spandrel_raft::{Command, DirectoryIdentity, RaftOptions, Settings, Start, survey};
-use spandrel_runtime::{Env, Shared, StartPhase, required_version};
+use spandrel_raft::{Command, DirectoryIdentity, RaftOptions, Settings, Start, Survey, survey};
+use spandrel_runtime::{Env, Shared, StartPhase};
 
 use super::handler::{MembershipHandler, describe};
 use super::join::{ask_to_join, check_membership, check_return};
@@ -26,7 +24,6 @@ use super::{NodeStart, PeerRouter};
 use crate::controller::{ControllerArguments, peer_addresses};
 use crate::identity::StartIds;
 use crate::node::{NodeOptions, StartError, start_error};
-use crate::tenants::Changes;
 
 /// The node that founds a cluster; it assigns the ids of all others.
 const FIRST_NODE: NodeId = NodeId(1);
@@ -108,7 +105,7 @@ impl Member {
             .await
             .map_err(|error| start_error("open the settings")(&error))?;
         let disk = Arc::clone(&env.disk);
-        crate::directory::follow(&settings, disk, &options.data_dir, Arc::clone(start_ids));
+        crate::directory::follow(&settings, disk, &options.data_dir);
         router.set(
             PeerService::Raft,
             Arc::new(RaftHandler::new(settings.clone())),
@@ -146,7 +143,6 @@ impl Member {
         let handler = MembershipHandler::new(env.clone(), answering, options);
         let founds = matches!(origin.start, Start::Found(_));
         let registered = async {
-            member.refuse_older_nodes(founds, env).await?;
             router.set(PeerService::Membership, Arc::new(handler));
             let locating = member.clone().locate(options.start.addresses(), reachable);
             tokio::select! {
@@ -162,28 +158,6 @@ impl Member {
                 Err(error)
             }
         }
-    }
-
-    /// Makes the links refuse nodes that cannot read the settings; no node may join before that. The first policy of a
-    /// cluster has not passed the gate for older nodes, so the founder records the link version that it needs.
-    async fn refuse_older_nodes(&self, founds: bool, env: &Env) -> Result<(), StartError> {
-        let state = self.settings.state();
-        if founds
-            && state.nodes.is_empty()
-            && let Some(policy) = PolicyFile::in_force(&*state)
-        {
-            let changes = Changes {
-                env: env.clone(),
-                member: self.clone(),
-            };
-            let required = changes
-                .require(&Author::default(), policy.link_version())
-                .await;
-            required.map_err(|error| start_error("found the cluster")(&error))?;
-        }
-        self.link
-            .require_version(required_version(&self.settings.state()));
-        Ok(())
     }
 
     async fn register(&mut self, founds: bool, env: &Env) -> Result<(), StartError> {
@@ -307,7 +281,7 @@ async fn determine_origin(
         }),
         (Some(known), NodeStart::Join { addresses, .. }) => {
             let join = join(Some(known.cluster_id), None, None);
-            let link = joining_link(env, start_ids).await?;
+            let link = joining_link(env, start_ids.boot()).await?;
             let fits = check_membership(link.as_ref(), addresses, &join).await;
             link.close().await;
             let members = fits?.map(|joined| joined.members).unwrap_or_default();
@@ -347,7 +321,7 @@ async fn determine_origin(
         ) => {
             let token = token.clone().or_else(|| options.join_secret.clone());
             let join = join(None, token, *expected_shards);
-            let link = joining_link(env, start_ids).await?;
+            let link = joining_link(env, start_ids.boot()).await?;
             // Nodes with a secret start unattended, perhaps long before the first member.
             let gives_up = options.join_secret.is_none();
             (env.start_phase)(StartPhase::AskingToJoin);
@@ -385,14 +359,9 @@ async fn check_directory(
     let Ok(survey) = env.block(move || survey(disk.as_ref(), &dir)).await else {
         return Ok(LastWrites::default());
     };
-    // This includes the node's own earlier address, where the original of a clone listens.
-    let stored = survey.state.nodes.values().map(|node| &node.addresses.link);
-    let stored = stored.filter(|_| survey.state.nodes.len() > 1);
-    // The cluster may have moved since the directory was copied.
-    let mut others = BTreeSet::from_iter(stored.chain(options.start.addresses()));
-    others.retain(|link| !link.is_empty() && **link != options.addresses.link);
+    let others = other_addresses(options, &survey);
     if !others.is_empty() {
-        let link = joining_link(env, start_ids).await?;
+        let link = joining_link(env, start_ids.boot()).await?;
         let checked = check_return(link.as_ref(), others, &survey).await;
         link.close().await;
         checked?;
@@ -400,12 +369,26 @@ async fn check_directory(
     Ok(LastWrites::of(&survey.state, survey.node))
 }
 
+/// The addresses at which the other nodes of a used directory may be.
+pub(super) fn other_addresses<'a>(
+    options: &'a NodeOptions,
+    survey: &'a Survey,
+) -> BTreeSet<&'a String> {
+    // This includes the node's own earlier address, where the original of a clone listens.
+    let stored = survey.state.nodes.values().map(|node| &node.addresses.link);
+    let stored = stored.filter(|_| survey.state.nodes.len() > 1);
+    // The cluster may have moved since the directory was copied.
+    let mut others = BTreeSet::from_iter(stored.chain(options.start.addresses()));
+    others.retain(|link| !link.is_empty() && **link != options.addresses.link);
+    others
+}
+
 /// Opens links for a node that has no id yet.
-async fn joining_link(env: &Env, start_ids: &Arc<StartIds>) -> Result<Arc<dyn Link>, StartError> {
+pub(super) async fn joining_link(env: &Env, boot: u64) -> Result<Arc<dyn Link>, StartError> {
     let identity = LinkIdentity {
         cluster_id: 0,
         node: None,
-        boot: start_ids.boot(),
+        boot,
     };
     env.links
         .start(identity, Arc::new(PeerRouter::default()))

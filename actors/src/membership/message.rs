@@ -16,32 +16,10 @@ use crate::membership::JoinSecret;
 pub(super) use spandrel_runtime::wire::refusal::Reason;
 pub(super) use wire::membership_request::Body as WireRequest;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Protocols {
-    pub(crate) oldest: u32,
-    pub(crate) newest: u32,
-}
-
-impl Protocols {
-    pub(crate) fn overlap(self, other: Self) -> bool {
-        self.oldest <= other.newest && other.oldest <= self.newest
-    }
-}
-
-impl std::fmt::Display for Protocols {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.oldest == self.newest {
-            return write!(f, "{}", self.newest);
-        }
-        write!(f, "{} to {}", self.oldest, self.newest)
-    }
-}
-
-/// A program's version, for people, and its protocol versions.
+/// A program's version, for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Description {
     pub(crate) program_version: String,
-    pub(crate) protocols: Protocols,
 }
 
 /// A request to become a member.
@@ -164,16 +142,9 @@ fn later_records(
 }
 
 impl Description {
-    fn decode(version: String, oldest: u32, newest: u32) -> Result<Self, MessageError> {
-        if oldest > newest {
-            return Err(wrong(
-                "protocol",
-                format!("{oldest} to {newest} is not a range"),
-            ));
-        }
+    fn decode(version: String) -> Result<Self, MessageError> {
         Ok(Self {
             program_version: text("program_version", version, MAX_VERSION_BYTES)?,
-            protocols: Protocols { oldest, newest },
         })
     }
 }
@@ -223,8 +194,6 @@ impl Request {
                 }),
                 zone: join.zone.clone(),
                 program_version: join.program.program_version.clone(),
-                oldest_protocol: join.program.protocols.oldest,
-                newest_protocol: join.program.protocols.newest,
                 token: join
                     .token
                     .as_ref()
@@ -258,11 +227,7 @@ impl Request {
             Some(WireRequest::Locate(asker)) => return Location::decode(asker).map(Self::Locate),
             None => return Err(wrong("message", "unknown request")),
         };
-        let program = Description::decode(
-            join.program_version,
-            join.oldest_protocol,
-            join.newest_protocol,
-        )?;
+        let program = Description::decode(join.program_version)?;
         let addresses = join.addresses.unwrap_or_default();
         let address = |field, value| text(field, value, MAX_ADDRESS_BYTES);
         let token = text("token", join.token, MAX_TOKEN_BYTES)?;
@@ -326,8 +291,6 @@ impl Answer {
             }),
             Self::Described(description) => Body::Description(wire::Description {
                 program_version: description.program_version,
-                oldest_protocol: description.protocols.oldest,
-                newest_protocol: description.protocols.newest,
             }),
         };
         let answer = wire::MembershipAnswer { body: Some(body) };
@@ -345,12 +308,9 @@ impl Answer {
                 let message = text("refusal", refused.message, MAX_REASON_BYTES)?;
                 Ok(Self::Refused(Refused { reason, message }))
             }
-            Some(Body::Description(description)) => Description::decode(
-                description.program_version,
-                description.oldest_protocol,
-                description.newest_protocol,
-            )
-            .map(Self::Described),
+            Some(Body::Description(description)) => {
+                Description::decode(description.program_version).map(Self::Described)
+            }
             Some(Body::JournalAhead(ahead)) => {
                 let shards = ahead.shards.into_iter().map(later_records);
                 shards.collect::<Result<_, _>>().map(Self::JournalAhead)
@@ -396,10 +356,10 @@ mod tests {
 
     fn join() -> impl Strategy<Value = Join> {
         let texts = (".{0,40}", ".{0,40}", "[a-z]{0,9}", "[0-9.]{0,9}");
-        let numbers = (any::<u64>(), 0u32..5, 0u32..5, 0u32..13);
+        let numbers = (any::<u64>(), 0u32..13);
         let rest = (prop::option::of("[a-f0-9-]{1,40}"), any::<Option<u64>>());
         (texts, numbers, rest).prop_map(|((link, http, zone, version), numbers, rest)| {
-            let (disk_id, oldest, more, shards) = numbers;
+            let (disk_id, shards) = numbers;
             Join {
                 disk_id,
                 addresses: NodeAddresses {
@@ -410,10 +370,6 @@ mod tests {
                 zone,
                 program: Description {
                     program_version: version,
-                    protocols: Protocols {
-                        oldest,
-                        newest: oldest + more,
-                    },
                 },
                 token: rest.0.map(|token| JoinSecret::from_text(&token)),
                 expected_shards: Some(1u16 << shards).filter(|_| shards % 2 == 0),
@@ -436,7 +392,7 @@ mod tests {
         fn answers_round_trip(cluster_id in 1u64.., node in 1u64.., members in prop::collection::vec((1u64.., "[a-z:]{0,20}"), 0..9)) {
             let members = members.into_iter().map(|(node, address)| (NodeId(node), address));
             let joined = Joined { cluster_id, node: NodeId(node), shards: 64, members: members.collect() };
-            let refused = Refused { reason: Reason::Version, message: "older".to_owned() };
+            let refused = Refused { reason: Reason::Token, message: "expired".to_owned() };
             let others = joined.members.iter().map(|(_, address)| address.clone()).collect();
             let located = Answer::Located(Location { node: NodeId(node), address: "a:1".to_owned() }, others);
             for answer in [Answer::Joined(joined), located, Answer::Refused(refused)] {
@@ -454,7 +410,6 @@ mod tests {
     fn messages_over_a_limit_are_refused() {
         let good = wire::JoinRequest {
             disk_id: 1,
-            newest_protocol: 1,
             ..wire::JoinRequest::default()
         };
         let decode = |join: &wire::JoinRequest| {
@@ -469,19 +424,11 @@ mod tests {
         bad[0].zone.clone_from(&long);
         bad[1].token.clone_from(&long);
         bad[2].shards = 3;
-        bad[3].oldest_protocol = 2;
+        bad[3].shards = 8_192;
         bad[4].program_version.clone_from(&long);
         for join in bad {
             assert!(decode(&join).is_err(), "{join:?}");
         }
         assert!(Request::decode(Bytes::new()).is_err());
-    }
-
-    #[test]
-    fn protocol_ranges_with_a_common_version_are_compatible() {
-        let range = |oldest, newest| Protocols { oldest, newest };
-        assert!(range(1, 2).overlap(range(2, 3)));
-        assert!(!range(1, 1).overlap(range(2, 3)));
-        assert_eq!(range(1, 2).to_string(), "1 to 2");
     }
 }

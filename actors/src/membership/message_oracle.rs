@@ -69,7 +69,6 @@ fn check_join(join: &Join) {
     let token = join.token.as_ref().map_or("", |token| token.reveal());
     assert!(token.len() <= MAX_TOKEN_BYTES);
     assert!(join.program.program_version.len() <= MAX_VERSION_BYTES);
-    assert!(join.program.protocols.oldest <= join.program.protocols.newest);
     join.expected_shards.into_iter().for_each(check_shards);
 }
 
@@ -91,7 +90,6 @@ fn check_answer(answer: &Answer) {
         }
         Answer::Described(program) => {
             assert!(program.program_version.len() <= MAX_VERSION_BYTES);
-            assert!(program.protocols.oldest <= program.protocols.newest);
         }
     }
 }

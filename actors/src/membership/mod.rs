@@ -12,10 +12,11 @@ mod journals;
 mod locate;
 mod member;
 mod message;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 mod message_oracle;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub use message_oracle::check_any;
+mod protocol;
 mod raft_link;
 #[cfg(test)]
 mod raft_link_test;
@@ -30,6 +31,7 @@ pub(crate) use calls::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 pub(crate) use contact::Contact;
 pub(crate) use member::Member;
 pub use member::settings_dir;
+pub(crate) use protocol::await_same_protocol;
 pub(crate) use register::{Registration, explain_refusal};
 pub use router::PeerRouter;
 pub use start::NodeStart;

@@ -26,8 +26,6 @@ pub(super) struct LocalView<'a> {
     pub(super) silent_for: BTreeMap<NodeId, Duration>,
     /// The versions of the nodes that have just answered.
     pub(super) versions: BTreeMap<NodeId, String>,
-    /// Whether a node runs a release that does not copy whole cells.
-    pub(super) is_older: &'a dyn Fn(NodeId) -> bool,
 }
 
 /// Builds the table.
@@ -51,9 +49,7 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
         effective_replication: effective_replication(state),
         nodes,
         lacking: lacking_shards(state, is_live).collect(),
-        lacking_copies: count(
-            0..lacking(state, &BTreeSet::new()) + lacking_cells(state, local.is_older),
-        ),
+        lacking_copies: count(0..lacking(state, &BTreeSet::new()) + lacking_cells(state)),
         lost_pieces: count(0..count_lost(state)),
         critical_zones: critical_zones(state, &local.members.voters),
     }
@@ -196,7 +192,6 @@ mod tests {
             leader: Some(NodeId(1)),
             silent_for: [(NodeId(2), Duration::from_millis(90))].into(),
             versions: [(NodeId(1), "1.0".to_owned())].into(),
-            is_older: &|_| false,
         };
 
         let view = cluster_view(&local);

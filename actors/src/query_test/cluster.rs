@@ -22,8 +22,6 @@ use spandrel_query::{Coordinator, CoordinatorParts, QueryServer};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState, ShardRecord};
 use spandrel_runtime::Storage;
-use spandrel_runtime::wire::QueryRequest;
-use spandrel_runtime::wire::query_request::Question;
 use spandrel_storage::block::PagePlace;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -44,8 +42,6 @@ pub(super) enum Fault {
     Slow(Duration),
     /// Responds to this many calls, then it is dead.
     DeadAfter(usize),
-    /// Reads questions as version 0.1 does.
-    Released,
 }
 
 /// Shared by all links of a cluster.
@@ -70,7 +66,7 @@ impl Link for MemoryLink {
         to: NodeId,
         service: PeerService,
         class: LinkClass,
-        mut request: Bytes,
+        request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, LinkError> {
         assert!(request.len() <= MAX_LINK_MESSAGE_BYTES);
@@ -101,7 +97,6 @@ impl Link for MemoryLink {
                 });
             }
             Some(Fault::Slow(time)) => tokio::time::sleep(time.min(deadline)).await,
-            Some(Fault::Released) => request = as_released(request),
             Some(Fault::DeadAfter(_)) | None => {}
         }
         let server = self.network.servers.lock().get(&to).cloned();
@@ -145,26 +140,6 @@ impl Link for MemoryLink {
     fn set_peers(&self, _: BTreeMap<NodeId, String>) {}
 
     fn set_isolated(&self, _: Option<String>) {}
-}
-
-/// A request without the fields that version 0.1 ignores, and with a level that is refused if it is new.
-fn as_released(request: Bytes) -> Bytes {
-    let mut request = QueryRequest::decode(request).unwrap();
-    request
-        .question
-        .take_if(|question| matches!(question, Question::Series(_) | Question::Survey(_)));
-    let search = match &mut request.question {
-        Some(Question::Search(search)) => Some(search),
-        Some(Question::Ask(ask)) => {
-            ask.level = if ask.level > 1 { u32::MAX } else { ask.level };
-            ask.search.as_mut()
-        }
-        _ => None,
-    };
-    if let Some(search) = search {
-        (search.query, search.spans_per_set) = Default::default();
-    }
-    request.encode_to_vec().into()
 }
 
 pub(super) struct TestCluster {
@@ -224,7 +199,6 @@ impl TestCluster {
                 connected: true,
                 last_heard: Instant::now(),
                 boot: 1,
-                version: 0,
             };
             peers.insert(NodeId(node), reachability);
         }
@@ -268,12 +242,6 @@ impl TestCluster {
             if let Some(peer) = Arc::make_mut(peers).get_mut(&NodeId(node)) {
                 peer.connected = false;
             }
-        });
-    }
-
-    pub(super) fn set_version(&self, node: u64, version: u16) {
-        self.peers.send_modify(|peers| {
-            Arc::make_mut(peers).get_mut(&NodeId(node)).unwrap().version = version
         });
     }
 
@@ -394,7 +362,7 @@ pub(super) fn copy_blocks_with(from: &TestNode, to: &TestNode, change: impl Fn(&
     commit_blocks(from, to, &SpansFrom::Node { unreadable }, change);
 }
 
-/// Copies blocks as a node of 0.2 does, which also stores the spans that it has.
+/// Copies blocks without leaving out the spans that the receiver has, as stored blocks may show.
 pub(super) fn repeat_blocks(from: &TestNode, to: &TestNode) {
     let origin = SpansFrom::Journal {
         compared: [].into(),

@@ -206,13 +206,6 @@ async fn compare_tiers(nodes: &[&TestNode]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_node_answers_alike_from_blocks_and_archives() {
-    let (_cluster, node, _) = one_node().await;
-    compare_tiers(&[&node]).await;
-    node.node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn three_nodes_answer_alike_from_blocks_and_archives() {
     let cluster = Cluster::new();
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span, Status};
 use prost::Message;
-use spandrel_model::ids::NodeId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Field, Statement, Value};
@@ -16,7 +15,7 @@ use spandrel_test_spans::{encoded, of_resource, of_service, text};
 
 use super::cluster::support::cold::move_now;
 use super::cluster::support::{ERRORS_ONLY, HOUR, TestClock, pass, span, start};
-use super::cluster::{ALONE, Fault, TWICE, TestCluster, tenant, uncached};
+use super::cluster::{Fault, TWICE, TestCluster, tenant, uncached};
 use super::series::{ALL_SPANS, BEGIN, complete, instant, raw, send_raw, sum};
 use super::series_cold::one_node;
 
@@ -341,27 +340,7 @@ async fn replicas_cost_once_whichever_node_is_asked_or_fails() {
             "{found:?}"
         );
     }
-    for fault in [Fault::Dead, Fault::Released] {
-        cluster.fault(3, Some(fault));
-        assert_cost(&cluster.query(1), &sent, "without node 3").await;
-    }
-    cluster.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_node_without_replicas_is_named() {
-    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
-    store(&cluster).await;
-    cluster.fault(3, Some(Fault::Released));
-    let query = cluster.query(1);
-    let cost = query.cost(request(BY_NAME)).await.unwrap().receipt;
-    let Ok(Statement::Search(large)) = traceql::parse("{ span:size > 100 }") else {
-        panic!("it is a search");
-    };
-    let search = query.search(super::cluster::request(SearchFilter::of(large), 100));
-    for receipt in [cost, search.await.unwrap().receipt] {
-        assert!(!receipt.is_complete() && receipt.missing[0].node == NodeId(3));
-        assert!(receipt.missing[0].reason.contains("upgrade"), "{receipt:?}");
-    }
+    cluster.fault(3, Some(Fault::Dead));
+    assert_cost(&cluster.query(1), &sent, "without node 3").await;
     cluster.stop().await;
 }

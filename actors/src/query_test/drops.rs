@@ -2,15 +2,13 @@
 
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::ports::TraceLookup;
-use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, NamesKind, SearchRequest};
-use spandrel_model::settings::{PolicyFile, VERSION_0_2};
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchRequest};
+use spandrel_model::settings::PolicyFile;
 use spandrel_runtime::Clock;
 
 use super::cluster::support::members::{Cluster, address, stop_all};
 use super::cluster::support::{HOUR, Sent, TestNode, apply, pass, span};
 use super::cluster::{id, read, tenant};
-use super::lists::list;
-use super::series::instant;
 use super::survey::check_survey;
 use super::traceql::{pages, search_for};
 use crate::Node;
@@ -148,59 +146,6 @@ async fn a_range_before_the_journal_is_named() {
         []
     );
     node.node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn older_nodes_are_passed_over_or_named_where_they_can_be_wrong() {
-    let cluster = Cluster::new();
-    let nodes = grow(&cluster, found_with_two_replicas(&cluster).await).await;
-    let (port, mut past) = (nodes[0].node.query(), search_for("{}", 7));
-    past.filter.to = nodes[0].clock.now().minus(HOUR / 60);
-    for (older, is_needed) in [(2, false), (3, true)] {
-        cluster.network.set_version(&address(older), VERSION_0_2);
-        pass(2).await;
-        assert_eq!(
-            port.search(search_for("{}", 7))
-                .await
-                .unwrap()
-                .receipt
-                .missing,
-            []
-        );
-        let missing = port.search(past.clone()).await.unwrap().receipt.missing;
-        assert_eq!(!missing.is_empty(), is_needed, "{missing:?}");
-        assert!(
-            missing
-                .iter()
-                .all(|part| part.node.0 > 1 && part.reason.contains("older version"))
-        );
-
-        let services = list(&*port, NamesKind::Services, 7).await.receipt.missing;
-        assert_eq!(services.is_empty(), !is_needed, "{services:?}");
-        assert!(
-            services
-                .iter()
-                .all(|part| part.node.0 > 1 && part.reason.contains("its lists"))
-        );
-
-        // They look for a standard key on spans and resources alone.
-        for (key, is_missed) in [
-            ("any.http.route", is_needed),
-            ("span.http.route", false),
-            ("any.url.path", false),
-        ] {
-            let filter = format!("{{ {key} = \"/pay\" }}");
-            let search = port.search(search_for(&filter, 7)).await.unwrap();
-            let series = port.series(instant(&format!("{filter} | rate()"))).await;
-            for missing in [search.receipt.missing, series.unwrap().receipt.missing] {
-                let names =
-                    |part: &MissingPart| part.node.0 > 1 && part.reason.contains("on events");
-                assert_eq!(missing.iter().any(names), is_missed, "{key} {missing:?}");
-                assert_eq!(missing.is_empty(), !is_missed, "{key} {missing:?}");
-            }
-        }
-    }
-    stop_all(nodes.map(|node| node.node)).await;
 }
 
 /// A fetch called the expired spans damaged. So a search left the trace out, and advised more time.

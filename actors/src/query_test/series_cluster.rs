@@ -36,10 +36,7 @@ async fn replicas_count_once_whichever_node_is_asked_or_fails() {
         assert_spans(&cluster.query(node), 60, "healthy").await;
     }
     let query = cluster.query(1);
-    for (fault, when) in [
-        (Fault::Dead, "dead"),
-        (Fault::Released, "of an older version"),
-    ] {
+    for (fault, when) in [(Fault::Dead, "dead")] {
         cluster.fault(3, Some(fault));
         assert_spans(&query, 60, when).await;
     }
@@ -58,11 +55,7 @@ async fn the_shards_of_a_node_without_replicas_are_named() {
     send_traces(&cluster).await;
     let of_others = (1..=60).filter(|trace| cluster.primary(*trace) != 3);
     let of_others: f64 = of_others.map(|_| 1.0).sum();
-    let reasons = [
-        (Fault::Dead, "test"),
-        (Fault::Mute, "in time"),
-        (Fault::Released, "upgrade it"),
-    ];
+    let reasons = [(Fault::Dead, "test"), (Fault::Mute, "in time")];
     for (fault, reason) in reasons {
         cluster.fault(3, Some(fault));
         let (count, missing) = incomplete(&cluster.query(1)).await;

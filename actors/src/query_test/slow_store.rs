@@ -138,7 +138,7 @@ async fn three(cluster: &Cluster, put_ms: u64, note_bytes: u64) -> (Vec<TestNode
     (nodes, stores)
 }
 
-/// In 0.2 each holder read every object twice, and one after the other.
+/// Each holder read every object twice, and one after the other.
 #[tokio::test(start_paused = true)]
 async fn each_holder_reads_each_object_once_and_several_at_a_time() {
     let cluster = Cluster::new();

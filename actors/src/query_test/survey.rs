@@ -116,9 +116,9 @@ async fn surveys_count_each_trace_once_wherever_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
+async fn a_dead_node_is_named() {
     let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
-    let traces = fill(&cluster, &mut Numbers(52)).await;
+    fill(&cluster, &mut Numbers(52)).await;
     let (port, slowest) = (
         cluster.query(1),
         SearchRequest {
@@ -126,10 +126,6 @@ async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
             ..search_for("{}", 5)
         },
     );
-    let expected = pages(&port, slowest.clone()).await;
-    cluster.fault(3, Some(Fault::Released));
-    assert_eq!(pages(&port, slowest.clone()).await, expected);
-    assert_eq!(check_survey(&port, &slowest).await, traces.len());
     cluster.fault(3, Some(Fault::Dead));
     let answer = port.survey(SurveyRequest::of(&slowest)).await.unwrap();
     assert_eq!(
@@ -230,13 +226,10 @@ async fn a_shard_that_has_moved_within_an_hour_is_counted_exactly() {
         .await;
     }
     move_first_shard(&cluster).await;
-    for fault in [None, Some(Fault::Released)] {
-        cluster.fault(2, fault);
-        assert_eq!(
-            check_survey(&cluster.query(3), &search_for("{}", 9)).await,
-            5
-        );
-    }
+    assert_eq!(
+        check_survey(&cluster.query(3), &search_for("{}", 9)).await,
+        5
+    );
     cluster.stop().await;
 }
 

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
 use spandrel_model::evaluate::{MessageRows, TraceQuery};
-use spandrel_model::ids::{NodeId, TraceId, UnixNanos};
+use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::otlp::RawContext;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
@@ -21,7 +21,7 @@ use spandrel_runtime::Clock;
 use spandrel_test_spans::{encoded, of_service, text};
 
 use super::cluster::support::{ERRORS_ONLY, HOUR, pass};
-use super::cluster::{ALONE, Fault, TWICE, TestCluster, id, request, send_traces, tenant};
+use super::cluster::{ALONE, TWICE, TestCluster, id, request, send_traces, tenant};
 use super::predicates::Numbers;
 
 pub(super) const TRACES: u8 = 48;
@@ -358,70 +358,6 @@ async fn a_search_for_an_id_reads_only_that_trace() {
         assert!(answer.receipt.inspected_spans <= 2, "{:?}", answer.receipt);
     }
     cluster.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_released_node_answers_what_its_questions_can_say() {
-    for (shards, has_other_holder) in [(ALONE, false), (TWICE, true)] {
-        let cluster = TestCluster::start(KEEP_ALL_POLICY, shards).await;
-        send_traces(&cluster).await;
-        cluster.fault(3, Some(Fault::Released));
-        let mut plain = search_for(
-            r#"{any.shop.note="plain" && duration>1ms} | select(name)"#,
-            100,
-        );
-        plain.spans_per_set = 1;
-        let found = pages(&cluster.query(1), plain).await;
-        assert_eq!(found.len(), 60);
-        for one in found.iter().filter(|_| !has_other_holder) {
-            assert_eq!(
-                one.details.is_none(),
-                cluster.primary(one.trace_id.0[1]) == 3
-            );
-        }
-        let answer = cluster
-            .query(1)
-            .search(search_for("{} | count() = 1", 100))
-            .await;
-        let answer = answer.unwrap();
-        assert_eq!(answer.receipt.is_complete(), has_other_holder);
-        assert_eq!(answer.traces.len() == 60, has_other_holder);
-        for missing in &answer.receipt.missing {
-            assert_eq!(missing.node, NodeId(3));
-            assert!(missing.reason.contains("upgrade it"), "{}", missing.reason);
-        }
-        cluster.stop().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_node_that_may_miss_traces_is_replaced_or_named() {
-    for (shards, has_other_holder) in [(ALONE, false), (TWICE, true)] {
-        let cluster = TestCluster::start(KEEP_ALL_POLICY, shards).await;
-        send_traces(&cluster).await;
-        let (present, mut past) = (search_for("{}", 100), search_for("{}", 100));
-        past.filter.to = now(&cluster).plus(100 * UnixNanos::PER_SECOND);
-        pass(120).await;
-        for (version, request, may_miss) in [
-            (4, &present, true),
-            (5, &present, false),
-            (5, &past, true),
-            (6, &past, false),
-        ] {
-            cluster.set_version(3, version);
-            let answer = cluster.query(1).search(request.clone()).await.unwrap();
-            let named = Vec::from_iter(answer.receipt.missing.iter().map(|part| part.node.0));
-            assert_eq!(
-                (answer.traces.len(), named),
-                (
-                    60,
-                    Vec::from_iter((may_miss && !has_other_holder).then_some(3))
-                ),
-                "{version}"
-            );
-        }
-        cluster.stop().await;
-    }
 }
 
 /// Twelve traces of 600 KB, whose details take several messages between nodes.

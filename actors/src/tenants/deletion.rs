@@ -4,12 +4,12 @@ use spandrel_model::amount::{SECONDS_PER_DAY, format_period};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::settings::{
-    ClusterSetting, ColdOrigin, ColdTier, Difference, StoredSettings, Update, VERSION_0_2,
+    ClusterSetting, ColdOrigin, ColdTier, Difference, StoredSettings, Update,
 };
 use spandrel_model::tenancy::{ArchivesLeft, Author, DeletedTenant, DeletionView};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::Action;
-use spandrel_runtime::{Shared, required_version};
+use spandrel_runtime::Shared;
 use std::time::Duration;
 
 use super::change::unavailable;
@@ -34,7 +34,6 @@ impl TenantsPort {
         let state = state.map_err(|error| unavailable(&error))?;
         if DeletedTenant::of(&*state, tenant).is_none() {
             check_deletion(&self.shared, &state, tenant, accepts_loss)?;
-            self.changes.require(author, VERSION_0_2).await?;
             self.record_deletion(author, tenant).await?;
         }
         // Before the answer, so that this node hides the traces from then on.
@@ -157,9 +156,6 @@ pub(super) fn check_free(
 impl Changes {
     /// Prepares the creation of a tenant whose name a deleted one may have had.
     pub(super) async fn free_name(&self, tenant: &TenantId) -> Result<(), PortError> {
-        if required_version(&self.member.settings.state()) < VERSION_0_2 {
-            return Ok(());
-        }
         let state = self.member.settings.linearizable().await;
         let state = state.map_err(|error| unavailable(&error))?;
         check_free(&state, tenant, self.env.now())?;

@@ -64,14 +64,12 @@ impl TenantsPort {
             .quotas
             .describe((&state, self.shared.node), tenant, now);
         let others = answers.into_iter().filter_map(|answer| match answer {
-            Answer::Use(answer) => Some((answer.started_at, use_from_wire(answer, &state))),
+            Answer::Use(answer) => Some((answer.started_at, use_from_wire(answer))),
             _ => None,
         });
         let (mut sum, mut since) = (own, Some(self.shared.storage.journal.opened_at()));
         for (started_at, other) in others {
-            since = since
-                .zip(started_at)
-                .map(|(one, other)| one.max(UnixNanos(other)));
+            since = since.max(Some(UnixNanos(started_at)));
             sum.spans_per_second += other.spans_per_second;
             sum.bytes_per_second += other.bytes_per_second;
             sum.losses.extend(other.losses);
@@ -309,9 +307,6 @@ impl Tenants for TenantsPort {
             warnings: self.check_retentions(&state, &file, consent).await?,
         };
         updates.retain(|update| !update.is_in_force);
-        if let Some(version) = updates.iter().map(|update| update.link_version).max() {
-            self.changes.check_nodes(version)?;
-        }
         if consent == Consent::DryRun {
             return Ok(applied);
         }

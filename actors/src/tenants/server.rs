@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_raft::ClusterState;
-use spandrel_runtime::quotas::{Loss, LossReason, UseView, copies};
+use spandrel_runtime::quotas::{Loss, LossReason, UseView};
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
@@ -84,19 +83,19 @@ fn use_to_wire(view: UseView, is_unused: bool, started_at: UnixNanos) -> wire::T
         spans: loss.spans,
     });
     wire::TenantUse {
-        started_at: Some(started_at.0),
+        started_at: started_at.0,
         spans_per_second: view.spans_per_second,
         bytes_per_second: view.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: view.stored_bytes,
-        stored_part: Some(view.stored_part),
+        stored_part: view.stored_part,
         indexed_values: view.indexed_values,
         indexed_keys: view.indexed_keys,
         is_unused,
     }
 }
 
-pub(super) fn use_from_wire(answer: wire::TenantUse, state: &ClusterState) -> UseView {
+pub(super) fn use_from_wire(answer: wire::TenantUse) -> UseView {
     let losses = answer.losses.into_iter().filter_map(|loss| {
         Some(Loss {
             reason: LossReason::new(&loss.kind, loss.cause)?,
@@ -109,9 +108,7 @@ pub(super) fn use_from_wire(answer: wire::TenantUse, state: &ClusterState) -> Us
         bytes_per_second: answer.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: answer.stored_bytes,
-        stored_part: answer
-            .stored_part
-            .unwrap_or(answer.stored_bytes / copies(state)),
+        stored_part: answer.stored_part,
         indexed_values: answer.indexed_values,
         indexed_keys: answer.indexed_keys,
     }

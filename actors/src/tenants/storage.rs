@@ -10,7 +10,7 @@ use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{Author, DeletedTenant, KeptFrom, Limit, TenantLimits};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::quotas::{ArchivedBytes, HourBytes, OwnPart, copies};
+use spandrel_runtime::quotas::{ArchivedBytes, HourBytes, copies};
 use spandrel_runtime::{Quotas, Shared, Stage, wire};
 use tokio::time::Instant;
 use wire::tenants_answer::Body as Answer;
@@ -116,7 +116,7 @@ impl StorageLimits {
                 Some(last) if last.tenant > after => after.clone_from(&last.tenant),
                 _ => return,
             }
-            add(hours, state, stored);
+            add(hours, stored);
         }
     }
 
@@ -195,7 +195,6 @@ pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wi
         tenant: tenant.into(),
         parts: hours.iter().map(&mut part).collect(),
         hours: hours.keys().map(|bucket| bucket.0).collect(),
-        bytes: hours.into_values().collect(),
     });
     let tenants = tenants.take_while(|one| {
         let fits = room > 0;
@@ -207,19 +206,13 @@ pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wi
     }
 }
 
-fn add(hours: &mut BTreeMap<TenantId, HourBytes>, state: &ClusterState, stored: wire::Stored) {
-    let mut assumed = BTreeMap::new();
+fn add(hours: &mut BTreeMap<TenantId, HourBytes>, stored: wire::Stored) {
     for one in stored.tenants {
         let Ok(tenant) = one.tenant.parse() else {
             continue;
         };
         let sums = hours.entry(tenant).or_default();
-        let mut parts = one.parts.into_iter();
-        for (hour, bytes) in one.hours.into_iter().map(Bucket).zip(one.bytes) {
-            let part = parts.next().unwrap_or_else(|| {
-                let new = || OwnPart::assumed(state, hour);
-                assumed.entry(hour).or_insert_with(new).of(bytes)
-            });
+        for (hour, part) in one.hours.into_iter().map(Bucket).zip(one.parts) {
             let sum = sums.entry(hour).or_default();
             *sum = sum.saturating_add(part);
         }

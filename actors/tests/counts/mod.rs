@@ -13,7 +13,6 @@ use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::search::{MissingPart, SearchFilter};
 use spandrel_model::services::limits::{MAX_STATISTICS_SERIES, MINUTE_BOUNDS};
 use spandrel_model::services::{Grouping, Minute, OTHER, StatisticsAnswer, StatisticsRequest};
-use spandrel_model::settings::{VERSION_0_1, VERSION_0_2};
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
@@ -381,37 +380,6 @@ async fn a_silent_member_is_named_until_it_answers() {
     cluster.network.heal(&address(3));
     pass(SHARED_S).await;
     assert_complete(&nodes, 30).await;
-    stop_all(nodes.map(|node| node.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_that_runs_the_released_version_is_named() {
-    let cluster = cluster();
-    cluster.network.set_version(&address(3), VERSION_0_1);
-    let nodes = three(&cluster).await;
-    send(&nodes[0], 1..=30).await;
-    let sent_at = cluster.clock.now();
-    pass(SHARED_S).await;
-
-    let answer = statistics(&nodes[0], &TenantId::default()).await;
-    let gaps = &answer.receipt.missing;
-    assert_eq!(nodes_of(gaps), [3]);
-    assert!(gaps[0].from <= sent_at && sent_at <= gaps[0].to, "{gaps:?}");
-    assert!((1..60).contains(&answer.receipt.inspected_spans));
-
-    // Unlike a real one, this member has counted all the time, and has taken the others for old.
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    let upgraded_at = cluster.clock.now();
-    pass(SHARED_S).await;
-    for node in &nodes[..2] {
-        let gaps = gaps_beside(node, 30).await;
-        assert!(nodes_of(&gaps).contains(&3));
-        assert!(
-            gaps.iter()
-                .all(|gap| gap.to <= upgraded_at.plus(UnixNanos::PER_SECOND)),
-            "{gaps:?}"
-        );
-    }
     stop_all(nodes.map(|node| node.node)).await;
 }
 

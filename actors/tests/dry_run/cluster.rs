@@ -2,7 +2,6 @@
 
 use spandrel_actors::membership::NodeStart;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::settings::VERSION_0_1;
 
 use super::{ERRORS, GOLD, failing, file, request, roots, run, send, start, try_file};
 use crate::counts::{cluster, settle};
@@ -45,16 +44,13 @@ async fn three_nodes_give_the_sum_and_absent_ones_are_named() {
         );
     }
 
-    cluster.network.set_version(&address(2), VERSION_0_1);
-    pass(1).await;
     cluster.network.cut_off(&address(3));
     let answer = run(&nodes[0], request(&tried)).await.unwrap();
     let missing = &answer.receipt.missing;
     assert_eq!(
         Vec::from_iter(missing.iter().map(|it| it.node)),
-        [NodeId(2), NodeId(3)]
+        [NodeId(3)]
     );
-    assert!(missing[0].reason.contains("older version"), "{missing:?}");
     assert!(!answer.receipt.is_complete() && (1..101).contains(&answer.sums.traces));
     cluster.network.heal(&address(3));
     stop_all(nodes.map(|node| node.node)).await;

@@ -1,4 +1,4 @@
-//! All replicas store a late span in the same hour. Nodes of 0.2 do not, so a copy must not lose it between two hours.
+//! All replicas store a late span in the same hour. Where stored blocks differ in that, a copy must not lose it between two hours.
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ async fn store_in_two_hours(cluster: &Cluster, nodes: &[TestNode]) -> Bucket {
     first
 }
 
-/// The same on three nodes, which it stops. The nodes `early` then have the late span in the first hour, where 0.2 puts it if
+/// The same on three nodes, which it stops. The nodes `early` then have the late span in the first hour, where a block may have it if
 /// the trace still waits for its page.
 async fn store_differently(cluster: &Cluster, early: &[u64]) -> u32 {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));

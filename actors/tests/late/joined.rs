@@ -4,7 +4,7 @@ use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
-use spandrel_model::settings::{PolicyFile, VERSION_0_2};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Clock;
@@ -411,7 +411,7 @@ async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
     stop_all(nodes.map(|one| one.node)).await;
 }
 
-/// It may be the only node with these spans, as it is if a primary of 0.2 has given their recall up.
+/// It may be the only node with these spans, as it is if a primary has given their recall up.
 #[tokio::test(start_paused = true)]
 async fn a_former_replica_serves_dropped_spans_although_it_has_learnt_of_their_keep() {
     let cluster = Cluster {
@@ -437,24 +437,4 @@ async fn a_former_replica_serves_dropped_spans_although_it_has_learnt_of_their_k
     };
     tokio::join!(second.node.stop(), watch);
     stop_all([first.node, third.node]).await;
-}
-
-/// The coordinator added the divided traces that it had fetched to the sums of 0.2, which had them already.
-#[tokio::test(start_paused = true)]
-async fn a_survey_counts_a_divided_trace_once_although_a_holder_runs_0_2() {
-    let cluster = single_copies();
-    let first = first(&cluster, true).await;
-    cluster.clock.jump(2 * HOUR);
-    let (nodes, _) = grow(&cluster, first).await;
-    send(&nodes[1], &jobs(true)).await;
-    pass(30).await;
-    cluster.network.set_version(&address(1), VERSION_0_2);
-    pass(15).await;
-    let mut search = request(&nodes[2], "{}");
-    search.filter.to = cluster.clock.now().minus(HOUR);
-    let query = nodes[2].node.query();
-    let counted = query.survey(SurveyRequest::of(&search)).await.unwrap();
-    let count: f64 = counted.survey.outcomes.iter().map(|one| one.traces).sum();
-    assert_eq!(count.to_string(), TRACES.len().to_string());
-    stop_all(nodes.map(|one| one.node)).await;
 }

@@ -23,7 +23,7 @@ use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::services::{MapAnswer, MapRequest, StatisticsRequest};
-use spandrel_model::settings::{PolicyFile, VERSION_0_2};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::{splitmix, traceql};
 use spandrel_runtime::{Clock, Store};
@@ -31,7 +31,7 @@ use spandrel_runtime::{Clock, Store};
 use crate::counts::{BEGIN, cluster, crash, statistics, sums, three};
 use crate::flows::value;
 use crate::support::cold::{URL, move_now, turn_on};
-use crate::support::members::{Cluster, address, stop_all};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
 const SERVICES: [&str; 3] = ["mail", "pay", "shop"];
@@ -461,80 +461,6 @@ async fn a_crash_during_a_backlog_is_named_at_the_time_of_its_spans() {
         assert_named(false).await;
         stop_all([first.node, second.node, third]).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn statistics_name_a_primary_of_0_2_only_once_it_has_got_late_spans() {
-    let (cluster, tenant) = (cluster(), TenantId::default());
-    let nodes = three(&cluster).await;
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    let trace = (1..=u8::MAX).find(|trace| primary_of(&nodes[0], *trace) == NodeId(3));
-    for expected in [vec![], vec![NodeId(3)]] {
-        send(&nodes[0], &[span(trace.unwrap(), 1, 0)]).await;
-        pass(15).await;
-        for node in &nodes {
-            node.flush().await;
-        }
-        pass(15).await;
-        let missing = statistics(&nodes[0], &tenant).await.receipt.missing;
-        assert_eq!(
-            BTreeSet::from_iter(missing.iter().map(|part| part.node)),
-            BTreeSet::from_iter(expected),
-            "{missing:?}"
-        );
-    }
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn statistics_name_a_primary_of_0_2_that_counts_a_span_at_another_time() {
-    // The minutes since the span began, and those that it took.
-    for (age, took, is_named) in [(20, 0, false), (20, 20, true), (180, 0, true)] {
-        let (cluster, tenant) = (cluster(), TenantId::default());
-        let nodes = three(&cluster).await;
-        cluster.clock.jump(5 * HOUR);
-        cluster.network.set_version(&address(3), VERSION_0_2);
-        pass(70).await;
-        let trace = (1..=u8::MAX).find(|trace| primary_of(&nodes[0], *trace) == NodeId(3));
-        let job = Sent {
-            before_ms: age * 60_000,
-            duration_ms: took * 60_000,
-            ..span(trace.unwrap(), 1, 0)
-        };
-        nodes[0].send(&tenant, &[job]).await;
-        pass(30).await;
-        let mut request = crate::counts::request(&nodes[0], &tenant);
-        request.from = cluster.clock.now().minus(HOUR / 4);
-        let answer = nodes[0].node.query().statistics(request).await.unwrap();
-        let named = BTreeSet::from_iter(answer.receipt.missing.iter().map(|part| part.node));
-        assert_eq!(
-            named,
-            BTreeSet::from_iter(is_named.then_some(NodeId(3))),
-            "{age}, {took}"
-        );
-        stop_all(nodes.map(|one| one.node)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_series_and_a_search_warn_of_divided_traces_only_while_a_node_runs_0_2() {
-    let cluster = cluster();
-    let nodes = three(&cluster).await;
-    send(&nodes[0], &[span(1, 1, 0)]).await;
-    for is_mixed in [false, true] {
-        if is_mixed {
-            cluster.network.set_version(&address(3), VERSION_0_2);
-        }
-        pass(15).await;
-        let series = crate::flows::series(&nodes[0], "{} | count_over_time()").await;
-        assert_eq!(series.receipt.may_lack_drops, is_mixed);
-        let notes = series.notes;
-        let warns = notes.iter().any(|note| note.contains("older version"));
-        assert_eq!(warns, is_mixed, "{notes:?}");
-        let answer = nodes[0].node.query().search(request(&nodes[0], "{}")).await;
-        assert_eq!(answer.unwrap().receipt.may_lack_drops, is_mixed);
-    }
-    stop_all(nodes.map(|one| one.node)).await;
 }
 
 /// The node that leads the shard of a trace.

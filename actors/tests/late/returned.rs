@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchRequest;
-use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 
 use super::{request, send};
-use crate::support::members::{Cluster, address, stop_all};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{ERRORS_ONLY, Sent, TestNode, apply, pass, span};
 
 const TRACES: u8 = 60;
@@ -56,15 +56,6 @@ async fn a_replica_that_was_away_knows_that_it_lacks_dropped_traces() {
     pass(900).await;
     for node in [&first, &second] {
         assert_eq!(coverage(node).await, [(true, true); 2]);
-    }
-    // A node counts all shards itself if their primary runs 0.2.
-    for (node, other) in [(&first, 2), (&second, 1)] {
-        cluster.network.set_version(&address(other), VERSION_0_2);
-        pass(15).await;
-        for (has_all, is_complete) in coverage(node).await {
-            assert!(has_all || !is_complete);
-        }
-        cluster.network.set_version(&address(other), VERSION_0_3);
     }
     stop_all([first.node, second.node]).await;
 }

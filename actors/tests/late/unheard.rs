@@ -1,16 +1,15 @@
-//! The only node that can know a drop is down, or runs 0.2.
+//! The only node that can know a drop is down.
 
 use spandrel_actors::Node;
 use spandrel_assembler::limits::MAX_LATE_KEEPS;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchOrder, SearchRequest};
-use spandrel_model::settings::{VERSION_0_2, VERSION_0_3};
 
 use super::joined::{
     BOTH, CREDIT_BYTES, TRACES, assert_whole, first, grow, jobs, restart_later_nodes, roots,
     single_copies, start_first, with_unknown_drops,
 };
-use super::{primary_of, request, send};
+use super::{request, send};
 use crate::counts::{statistics, sums};
 use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{Sent, TestNode, pass, span, trace_id};
@@ -248,57 +247,7 @@ async fn a_keep_after_two_such_drops_gets_the_spans_of_both() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_names_an_older_node_that_may_withhold_a_drop_until_it_is_upgraded() {
-    for is_kept in [true, false] {
-        let cluster = Cluster::new();
-        let [first, second, third] = with_silent_drops(&cluster).await;
-        cluster.network.set_version(&address(1), VERSION_0_2);
-        cluster.network.heal(&address(1));
-        pass(30).await;
-        let led = Vec::from_iter(TRACES.filter(|trace| primary_of(&second, *trace) != NodeId(1)));
-        assert!(!led.is_empty());
-        send(&second, &jobs(is_kept)).await;
-        pass(90).await;
-        assert_first_is_named(&third, &led, "runs 0.2").await;
-        cluster.network.set_version(&address(1), VERSION_0_3);
-        pass(30).await;
-        let [second, third] = restart_later_nodes(&cluster, [second, third]).await;
-        pass(30).await;
-        assert_fetched(&third, 2).await;
-        assert_whole(&third, !is_kept, &format!("kept: {is_kept}")).await;
-        stop_all([first.node, second.node, third.node]).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn spans_that_an_older_node_has_dropped_join_the_late_ones_before_these_are_decided() {
-    let cluster = single_copies();
-    let (nodes, moved) = with_unknown_drops(&cluster).await;
-    cluster.network.set_version(&address(1), VERSION_0_2);
-    pass(30).await;
-    send(&nodes[1], &jobs(false)).await;
-    pass(90).await;
-    for trace in moved {
-        let primary = &nodes[usize::try_from(primary_of(&nodes[1], trace).0).unwrap() - 1];
-        assert_eq!(
-            primary.spans_alone(&TenantId::default(), trace).await.len(),
-            2
-        );
-    }
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_upgrade() {
-    upgrade_after_too_many_doubts(false).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_upgrade_completes_a_keep_although_all_nodes_restart_with_the_last_one() {
-    upgrade_after_too_many_doubts(true).await;
-}
-
-async fn upgrade_after_too_many_doubts(all_restart: bool) {
+async fn too_many_keeps_without_their_drops_are_named_beyond_a_restart() {
     let cluster = Cluster::new();
     let [first, second, third] = with_silent_drops(&cluster).await;
     let says_so = async |node: &TestNode| {
@@ -327,35 +276,14 @@ async fn upgrade_after_too_many_doubts(all_restart: bool) {
     pass(20).await;
     assert!(says_so(&third).await);
 
-    // Such a keep is like those of 0.2, which get their dropped spans once all nodes are upgraded.
-    send(&second, &jobs(true)[..1]).await;
-    pass(20).await;
     cluster.network.heal(&address(1));
-    let found = async |node: &TestNode| {
-        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
-        (
-            Vec::from_iter(answer.traces.iter().map(|it| it.span_count)),
-            answer.receipt.may_lack_drops,
-        )
-    };
-    cluster.network.set_version(&address(1), VERSION_0_2);
-    pass(30).await;
-    assert_eq!(found(&third).await, (vec![], true));
-    if !all_restart {
-        cluster.network.set_version(&address(1), VERSION_0_3);
-        pass(30).await;
-        assert_eq!(found(&third).await, (vec![2], false));
-    }
-
     // The records of that time are no longer replayed.
-    pass(30).await;
+    pass(100).await;
     stop_all([first.node, second.node, third.node]).await;
-    cluster.network.set_version(&address(1), VERSION_0_3);
     let restarted = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
     let nodes = <[Node; 3]>::from(restarted).map(|node| cluster.test_node(node));
     pass(30).await;
     assert!(says_so(&nodes[2]).await, "after a restart");
-    assert_eq!(found(&nodes[2]).await, (vec![2], false));
     stop_all(nodes.map(|one| one.node)).await;
 }
 

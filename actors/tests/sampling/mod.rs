@@ -2,14 +2,12 @@
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
-use spandrel_model::settings::{PolicyFile, VERSION_0_1, VERSION_0_2};
 use spandrel_model::tenancy::{Author, Consent};
 
 use crate::counts::{cluster, statistics, sums};
-use crate::flows::{policy, stop, stored, three, value};
+use crate::flows::{stop, stored, three, value};
 use crate::support::flows::{Stage, failed, healthy};
-use crate::support::members::address;
-use crate::support::{TestNode, apply, pass};
+use crate::support::{TestNode, pass};
 
 const DYNAMIC: &str = "  - {name: healthy, type: dynamic, traces_per_second: 30}\n";
 const RATE: u32 = 200;
@@ -106,27 +104,5 @@ async fn the_failed_traces_that_a_budget_drops_are_counted_once() {
     let counted = view.losses.iter().find(|loss| loss.kind == "failed_traces");
     let dropped = f64::from(u32::try_from(counted.unwrap().spans).unwrap());
     assert_eq!(dropped + stored(&nodes[0], "broken").await, 200.0);
-    stop(nodes).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn both_wait_for_older_nodes() {
-    let cluster = cluster();
-    cluster.network.set_version(&address(3), VERSION_0_1);
-    let nodes = three(&cluster, "").await;
-    nodes[0]
-        .send_stages(&TenantId::default(), [failed(0, &[])])
-        .await;
-    let dynamic = policy(DYNAMIC);
-    let refused = apply::<PolicyFile>(&nodes[0].node, &dynamic).await;
-    assert_eq!(refused.unwrap_err().code, "older_nodes");
-    assert_eq!(
-        set_budget(&nodes[0], 25).await.unwrap_err().code,
-        "older_nodes"
-    );
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    pass(8).await;
-    apply::<PolicyFile>(&nodes[0].node, &dynamic).await.unwrap();
-    set_budget(&nodes[0], 25).await.unwrap();
     stop(nodes).await;
 }

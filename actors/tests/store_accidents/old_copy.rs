@@ -10,16 +10,15 @@ use spandrel_model::ids::TenantId;
 use spandrel_model::ports::{TraceAbsence, TraceLookup};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::services::MapRequest;
-use spandrel_model::settings::{ClusterSetting, OwnRevisions, Retention, VERSION_0_2, VERSION_0_3};
+use spandrel_model::settings::{ClusterSetting, OwnRevisions, Retention};
 use spandrel_model::tenancy::{Author, Limit, Setting};
 use spandrel_raft::StoreClaim;
-use spandrel_runtime::required_version;
 use spandrel_storage::archive::names;
 use spandrel_storage::disk::RealDisk;
 
 use crate::limits::apply as apply_limits;
 use crate::support::cold::{URL, finished, move_now, turn_on};
-use crate::support::members::{Cluster, address, stop_all};
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, TestNode, apply, pass, trace_id};
 use crate::takeover::{found, keep, objects, production, shop};
 
@@ -330,16 +329,11 @@ async fn a_recovered_copy_takes_the_store_only_on_request_and_can_lose_it_again(
 }
 
 #[tokio::test(start_paused = true)]
-async fn revisions_begin_after_the_upgrade_and_own_writes_put_no_node_behind() {
+async fn own_writes_put_no_node_behind() {
     let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_2);
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     let store = cluster.stores.at(URL);
     turn_on(&nodes[0].node).await;
-    pass(10).await;
-    assert!(objects(&store, names::REVISIONS).is_empty());
-    assert_eq!(required_version(&nodes[0].node.cluster()), VERSION_0_2);
-    cluster.network.set_version(&address(3), VERSION_0_3);
     pass(10).await;
     let earlier = objects(&store, "");
     assert!(!objects(&store, names::REVISIONS).is_empty());

@@ -9,15 +9,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::Message;
 use spandrel_link::{
     Caller, IncomingCall, Link, LinkClass, LinkError, LinkFactory, LinkIdentity, LinkStartError,
-    MAX_LINK_MESSAGE_BYTES, NEWEST_VERSION, PeerHandler, PeerService, Peers, Reachability,
+    MAX_LINK_MESSAGE_BYTES, PeerHandler, PeerService, Peers, Reachability,
 };
 use spandrel_model::ids::NodeId;
-use spandrel_model::settings::VERSION_0_2;
-use spandrel_runtime::wire::QueryRequest;
-use spandrel_runtime::wire::query_request::Question;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -29,8 +25,8 @@ const PING_MS: u64 = 100;
 pub struct Network {
     nodes: Mutex<BTreeMap<String, Attached>>,
     disconnected: Mutex<BTreeSet<String>>,
-    /// The link versions of the addresses whose nodes play an older release.
-    versions: Mutex<BTreeMap<String, u16>>,
+    /// The addresses whose nodes answer as those of another protocol.
+    pub foreign: Mutex<BTreeSet<String>>,
     /// Recorded requests by service, one of each length, because requests of different kinds differ in length.
     recorded: Mutex<BTreeMap<PeerService, Vec<Bytes>>>,
 }
@@ -80,19 +76,6 @@ impl Network {
         self.disconnected.lock().insert(address.to_owned());
     }
 
-    /// Lets the node at an address speak an older link version, or the newest again.
-    pub fn set_version(&self, address: &str, version: u16) {
-        let mut versions = self.versions.lock();
-        versions.insert(address.to_owned(), version);
-    }
-
-    /// The newest link version that the nodes at both addresses speak.
-    fn common_version(&self, addresses: [&str; 2]) -> u16 {
-        let versions = self.versions.lock();
-        let spoken = addresses.iter().filter_map(|at| versions.get(*at));
-        spoken.copied().min().unwrap_or(NEWEST_VERSION)
-    }
-
     /// Removes the node at an address, as if its process had died.
     pub fn detach(&self, address: &str) {
         self.nodes.lock().remove(address);
@@ -138,20 +121,6 @@ impl Network {
         }
         self.nodes.lock().get(to).cloned()
     }
-}
-
-/// A node of 0.2 does not know the question which traces are stored, nor which ones a survey must leave out.
-fn as_read_by_0_2(request: Bytes) -> Bytes {
-    let Ok(mut query) = QueryRequest::decode(request.clone()) else {
-        return request;
-    };
-    query
-        .question
-        .take_if(|question| matches!(question, Question::Stored(_)));
-    if let Some(Question::Survey(survey)) = &mut query.question {
-        survey.judged.clear();
-    }
-    query.encode_to_vec().into()
 }
 
 struct MemoryLinks {
@@ -237,7 +206,6 @@ impl Inner {
                 connected: false,
                 last_heard: now,
                 boot: 0,
-                version: 0,
             });
             let reached = self.network.find_node(&self.address, &address);
             let reached = reached.filter(|peer| peer.identity.node == Some(id));
@@ -245,7 +213,6 @@ impl Inner {
                 connected: true,
                 last_heard: now,
                 boot: peer.identity.boot,
-                version: self.network.common_version([&self.address, &address]),
             });
             let lost = Reachability {
                 connected: false,
@@ -284,11 +251,9 @@ impl Inner {
         }
         self.network.record(service, &request);
         let from = self.identity.node.map_or(Caller::Joining, Caller::Node);
-        let is_older = self.network.common_version([address; 2]) <= VERSION_0_2;
-        let request = match service {
-            PeerService::Query if is_older => as_read_by_0_2(request),
-            _ => request,
-        };
+        if self.network.foreign.lock().contains(address) {
+            return Err(LinkError::OtherProtocol(6));
+        }
         let answer = peer.deliver(from, service, class, request);
         let no_answer = |reason: &str| LinkError::NoAnswer {
             to,

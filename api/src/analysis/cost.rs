@@ -1,9 +1,9 @@
 //! Lists the largest rows of a tenant's cost, and says what the numbers leave out.
 
 use spandrel_model::amount::counted;
+use spandrel_model::edits::Rule;
 use spandrel_model::error::PortError;
 use spandrel_model::limits::MAX_COST_ROWS;
-use spandrel_model::otlp::Rule;
 use spandrel_model::ports::Query;
 use spandrel_model::query::Value;
 use spandrel_model::search::Receipt;

@@ -1,6 +1,7 @@
 //! Analyses of whole traces. They run off the network threads, read one piece of the trace at a time, and are limited
 //! in number.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,9 +143,13 @@ impl<S: Send + 'static> Analysis<S> {
 pub(crate) async fn offloaded<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PortError> + Send + 'static,
 ) -> Result<T, PortError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|_| Err(PortError::internal("computing the answer failed")))
+    // One type for all work: otherwise tokio's code for a task would be compiled for each caller.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(work()));
+    let done = tokio::task::spawn_blocking(work).await.ok();
+    match done.and_then(|result| result.downcast().ok()) {
+        Some(result) => *result,
+        None => Err(PortError::internal("computing the answer failed")),
+    }
 }
 
 impl From<UnreadableSpans> for PortError {

@@ -22,7 +22,7 @@ impl Client {
     /// The token and the tenant of this client, as the node sees them.
     ///
     /// # Errors
-    /// As every call. A node of version 0.1 refuses it.
+    /// As every call.
     pub async fn session(&self) -> Result<SessionResponse, ClientError> {
         self.get("/v1/session").await
     }

@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use spandrel_model::otlp::RulesFile;
+use spandrel_model::edits::RulesFile;
 use spandrel_model::settings::{FileSetting, IndexedKeys, PolicyFile};
 use tonic::body::Body;
 use tower::ServiceExt;

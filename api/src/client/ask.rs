@@ -12,7 +12,7 @@ impl Client {
     /// gets that of the client.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`] when the node is too old to have it, and as every call.
+    /// As every call.
     pub async fn ask<Q: Question>(&self, question: &Q) -> Result<Q::Answer, ClientError> {
         let pairs = question.values().into_iter().filter_map(|(name, value)| {
             let value = value
@@ -23,15 +23,7 @@ impl Client {
             ))
         });
         let path = format!("{}?{}", Q::ROUTE.path, Vec::from_iter(pairs).join("&"));
-        match self.get_of_tenant(&path).await {
-            Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => {
-                Err(ClientError::Unsupported {
-                    addr: self.addr.clone(),
-                    feature: Q::FEATURE,
-                })
-            }
-            answer => answer,
-        }
+        self.get_of_tenant(&path).await
     }
 
     /// The bytes of the kept spans of this client's tenant, by the values of a field or by attribute key.

@@ -11,9 +11,7 @@ impl Client {
     /// # Errors
     /// As every call.
     pub async fn cluster(&self) -> Result<ClusterResponse, ClientError> {
-        let mut cluster: ClusterResponse = self.get("/v1/cluster").await?;
-        cluster.mark_lost_majority(crate::input::time::now());
-        Ok(cluster)
+        self.get("/v1/cluster").await
     }
 
     /// Drains the node: it hands over its shards and gets no new ones.

@@ -29,18 +29,11 @@ impl Client {
     /// As [`Self::turn_cold_on`], and gives up the archives that the store lacks.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`] when the node is too old for that, and as [`Self::turn_cold_on`].
+    /// As [`Self::turn_cold_on`].
     pub async fn turn_cold_on_accepting_loss(
         &self,
         request: &ColdOnRequest,
     ) -> Result<ColdResponse, ClientError> {
-        // Nodes before 0.3 lack this field, and would ignore the parameter.
-        if self.status().await?.oldest_release.is_none() {
-            return Err(ClientError::Unsupported {
-                addr: self.addr.clone(),
-                feature: "way to give archives up",
-            });
-        }
         self.post("/v1/admin/cold?acceptLoss=true", request).await
     }
 

@@ -30,7 +30,7 @@ impl Client {
     /// Finds the places where recent traces lose their context.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`] when the node is too old to have the doctor, and as every call.
+    /// As every call.
     pub async fn doctor(
         &self,
         parameters: &DoctorParameters,
@@ -50,13 +50,7 @@ impl Client {
         });
         let call = async {
             let answer = self.queries().diagnose(request).await;
-            answer.map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => ClientError::Unsupported {
-                    addr: self.addr.clone(),
-                    feature: "doctor",
-                },
-                _ => self.failure(&status),
-            })
+            answer.map_err(|status| self.failure(&status))
         };
         Ok(self.in_time(call).await?.into_inner().into())
     }

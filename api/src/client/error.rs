@@ -52,16 +52,14 @@ pub enum ClientError {
         /// The fault in the response.
         message: String,
     },
-    /// The node ignored some conditions of a search, so its answer is wrong, or it does not know TraceQL.
-    #[error(
-        "{addr} runs an older version that ignores some of these conditions; upgrade it or ask another node"
-    )]
+    /// Not returned by this release. Programs that name it must go on compiling.
+    #[error("{addr} ignores some of these conditions")]
     Outdated {
         /// The address.
         addr: String,
     },
-    /// The node is too old for this call.
-    #[error("{addr} runs an older version that has no {feature}; upgrade it or ask another node")]
+    /// As [`Self::Outdated`].
+    #[error("{addr} has no {feature}")]
     Unsupported {
         /// The address.
         addr: String,
@@ -196,12 +194,7 @@ impl ClientError {
                 _ => {}
             }
         }
-        let mut detail = detail_of(status);
-        // Tonic's message for a response without its end.
-        if status.details().is_empty() && detail.message.contains("missing grpc-status trailer") {
-            detail.message += "; behind a proxy that speaks HTTP/1 the node needs version 0.2.0";
-        }
-        Self::Refused(Box::new(detail))
+        Self::Refused(Box::new(detail_of(status)))
     }
 }
 

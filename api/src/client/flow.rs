@@ -21,7 +21,7 @@ impl Client {
     /// The traces that links join with a trace, and the waits between them.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`] when the node is too old, and as [`Self::trace`].
+    /// As [`Self::trace`].
     pub async fn flow(
         &self,
         trace_id: &str,
@@ -35,13 +35,7 @@ impl Client {
             timeout_ms: self.query_timeout_ms(),
             tenant: String::new(),
         });
-        let failure = |status: tonic::Status| match status.code() {
-            tonic::Code::Unimplemented => ClientError::Unsupported {
-                addr: self.addr.clone(),
-                feature: "flows",
-            },
-            _ => self.failure(&status),
-        };
+        let failure = |status| self.failure(&status);
         let call = async { self.queries().get_flow(request).await.map_err(failure) };
         Ok(self.in_time(call).await?.into_inner().into())
     }

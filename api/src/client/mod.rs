@@ -210,12 +210,6 @@ impl Client {
         ClientError::from_status(&self.addr, self.timeout_ms(), status)
     }
 
-    fn outdated(&self) -> ClientError {
-        ClientError::Outdated {
-            addr: self.addr.clone(),
-        }
-    }
-
     fn protocol(&self, error: &dyn std::fmt::Display) -> ClientError {
         ClientError::Protocol {
             addr: self.addr.clone(),

@@ -6,7 +6,6 @@ use prost::Message;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
-use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchOrder};
 
 use super::transport::Transport;
@@ -16,16 +15,12 @@ use crate::dto::{
     TagValuesResponse, TagsResponse, TraceHead,
 };
 use crate::input::cursor::PageCursor;
-use crate::input::tag::{literal, read_tag};
 use crate::input::time::ms_to_nanos;
 use crate::input::trace_id::{TRACE_ID_RULE, parse_trace_id};
-use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_CLIENT_TRACE_BYTES, SEARCH_LEVEL};
+use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_CLIENT_TRACE_BYTES};
 use crate::wire::proto::query_service_client::QueryServiceClient;
 use crate::wire::proto::{self, get_trace_response, search_traces_response};
 use crate::wire::query::converted;
-
-/// The level from which a node reads TraceQL, and operators in tags.
-const TRACEQL_LEVEL: u32 = 2;
 
 /// A trace with its spans.
 #[derive(Debug, Clone, PartialEq)]
@@ -157,37 +152,6 @@ pub fn keep_slowest(
     });
 }
 
-/// The level of conditions that a node must understand to answer the search.
-fn needed_level(search: &SearchParameters, options: &SearchOptions) -> u32 {
-    let is_comparison = |tag: &String| matches!(literal(tag), Some(Test::Number(_)));
-    let of_level_one = SearchOptions {
-        query: None,
-        contains: Vec::new(),
-        spans_per_set: None,
-        without_hints: false,
-        ..options.clone()
-    };
-    if options.linked_to.is_some() {
-        SEARCH_LEVEL
-    } else if options.query.is_some()
-        || !options.contains.is_empty()
-        || options.spans_per_set > Some(0)
-    {
-        TRACEQL_LEVEL
-    } else {
-        u32::from(search.tags.iter().any(is_comparison) || of_level_one != SearchOptions::default())
-    }
-}
-
-/// Hints for the tags that an older node has read only literally. They are no error, because a program may mean them so.
-fn literal_readings(tags: &[String]) -> impl Iterator<Item = String> {
-    let means_more = |tag: &&String| read_tag(tag).ok() != literal(tag).map(Predicate::Test);
-    let tags = tags.iter().filter(means_more);
-    tags.map(|tag| {
-        format!("this node runs an older version, which reads `{tag}` only literally; upgrade it")
-    })
-}
-
 impl Client {
     /// One trace by its id in any form that [`parse_trace_id`] reads.
     ///
@@ -256,7 +220,7 @@ impl Client {
     /// Traces by conditions, with further ones.
     ///
     /// # Errors
-    /// [`ClientError::Outdated`] when the node is too old for one of the conditions, and as every call.
+    /// As every call.
     pub async fn search_with(
         &self,
         search: &SearchParameters,
@@ -319,13 +283,7 @@ impl Client {
                     None => {}
                 }
             }
-            let mut end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
-            if end.level < needed_level(search, options) {
-                return Err(self.outdated());
-            }
-            if end.level < TRACEQL_LEVEL {
-                end.hints.extend(literal_readings(&search.tags));
-            }
+            let end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
             Ok(SearchResponse {
                 traces,
                 rest_before: PageCursor::rest_before(&end.next_cursor),
@@ -458,33 +416,6 @@ fn filter(names: &NamesParameters) -> proto::NamesFilter {
 mod tests {
     use super::*;
 
-    /// A released node ignored `values` and returned unrelated traces.
-    #[test]
-    fn only_new_conditions_need_a_new_node() {
-        let search = |tag: &str| SearchParameters {
-            tags: vec![tag.to_owned()],
-            ..SearchParameters::default()
-        };
-        let with_value = SearchOptions {
-            values: vec!["order-7".to_owned()],
-            ..SearchOptions::default()
-        };
-        let none = SearchOptions::default();
-        assert_eq!(needed_level(&search("http.route=/"), &none), 0);
-        assert_eq!(needed_level(&search("http.route=/"), &with_value), 1);
-        assert_eq!(needed_level(&search("http.status_code>=500"), &none), 1);
-        let level = |change: fn(&mut SearchOptions)| {
-            let mut options = SearchOptions::default();
-            change(&mut options);
-            needed_level(&search("a=b"), &options)
-        };
-        assert_eq!(level(|options| options.query = Some("{}".to_owned())), 2);
-        assert_eq!(level(|options| options.contains.push("a".to_owned())), 2);
-        assert_eq!(level(|options| options.spans_per_set = Some(1)), 2);
-        assert_eq!(level(|options| options.linked_to = Some("a".to_owned())), 3);
-        assert_eq!(level(|options| options.without_hints = true), 0);
-    }
-
     #[test]
     fn only_times_behind_the_cursor_may_be_missing() {
         use spandrel_model::ids::{TraceId, UnixNanos};
@@ -525,13 +456,5 @@ mod tests {
         assert!(covers(&[], false) && covers(&[], true) && covers(&[51, 20], true));
         assert!(covers(&[99], false) && covers(&[99, 51], true) && !covers(&[99, 51], false));
         assert!(!covers(&[51], false) && !covers(&[51, 52], true));
-    }
-
-    #[test]
-    fn tags_that_an_older_node_reads_otherwise_get_a_hint() {
-        let tags = ["a=b", "a:b=c", "a>=5", "a!=b", "error=true"].map(str::to_owned);
-        let hints: Vec<String> = literal_readings(&tags).collect();
-        assert_eq!(hints.len(), 2, "{hints:?}");
-        assert!(hints[0].contains("`a!=b`") && hints[1].contains("`error=true`"));
     }
 }

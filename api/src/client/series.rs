@@ -14,8 +14,7 @@ impl Client {
     /// The time series of a query in TraceQL, such as `{ status = error } | rate() by (resource.service.name)`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the place of a fault in the query, [`ClientError::Outdated`] when the node computes
-    /// no series, and as every call.
+    /// [`ClientError::Refused`] with the place of a fault in the query, and as every call.
     pub async fn series(
         &self,
         query: &str,
@@ -32,10 +31,7 @@ impl Client {
             timeout_ms: self.query_timeout_ms(),
             tenant: String::new(),
         };
-        let failure = |status: tonic::Status| match status.code() {
-            tonic::Code::Unimplemented => self.outdated(),
-            _ => self.failure(&status),
-        };
+        let failure = |status| self.failure(&status);
         let call = async {
             let mut queries = self.queries();
             let answer = queries.query_series(self.request(request)).await;
@@ -69,8 +65,7 @@ impl Client {
     /// are joined with it, and plain words are looked up in the range of that search.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the place of a fault in the text, [`ClientError::Outdated`] when the node reads no
-    /// text, and as every call.
+    /// [`ClientError::Refused`] with the place of a fault in the text, and as every call.
     pub async fn read_query(
         &self,
         text: &str,
@@ -118,11 +113,6 @@ impl Client {
         ] {
             add(name, &mut value.into_iter());
         }
-        match self.get_of_tenant(&path).await {
-            Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => {
-                Err(self.outdated())
-            }
-            answer => answer,
-        }
+        self.get_of_tenant(&path).await
     }
 }

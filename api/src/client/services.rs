@@ -13,13 +13,13 @@ impl Client {
     /// Calls, errors and durations of all spans, by service.
     ///
     /// # Errors
-    /// [`ClientError::Unsupported`] when the node is too old to count spans, and as every call.
+    /// As every call.
     pub async fn statistics(
         &self,
         parameters: &StatisticsParameters,
     ) -> Result<StatisticsResponse, ClientError> {
         let request = self.request(statistics_request(parameters, self.query_timeout_ms()));
-        let failure = |status| self.failure_to_count(&status);
+        let failure = |status| self.failure(&status);
         let call = async {
             let answer = self.queries().get_statistics(request).await;
             let mut stream = answer.map_err(failure)?.into_inner();
@@ -32,7 +32,6 @@ impl Client {
                 }
             }
             let end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
-            self.check_scoping(&parameters.scoping, end.knows_scopes)?;
             Ok(StatisticsResponse {
                 series,
                 step_ms: end.step_ms,
@@ -65,32 +64,10 @@ impl Client {
         });
         let call = async {
             let answer = self.queries().get_service_map(request).await;
-            answer.map_err(|status| self.failure_to_count(&status))
+            answer.map_err(|status| self.failure(&status))
         };
         let map = self.in_time(call).await?.into_inner();
-        self.check_scoping(&parameters.scoping, map.knows_scopes)?;
         Ok(map.into())
-    }
-
-    /// Refuses the answer of a node that has ignored a part of the request.
-    fn check_scoping(&self, scoping: &Scoping, is_known: bool) -> Result<(), ClientError> {
-        if is_known || *scoping == Scoping::default() {
-            return Ok(());
-        }
-        Err(ClientError::Unsupported {
-            addr: self.addr.clone(),
-            feature: "counts by namespace or environment",
-        })
-    }
-
-    fn failure_to_count(&self, status: &tonic::Status) -> ClientError {
-        match status.code() {
-            tonic::Code::Unimplemented => ClientError::Unsupported {
-                addr: self.addr.clone(),
-                feature: "service statistics and no map",
-            },
-            _ => self.failure(status),
-        }
     }
 }
 

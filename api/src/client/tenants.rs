@@ -22,15 +22,7 @@ impl Client {
     /// [`ClientError::Refused`] for an unknown tenant, and as every call.
     pub async fn tenant(&self, tenant: &str) -> Result<TenantResponse, ClientError> {
         let name = utf8_percent_encode(tenant, NON_ALPHANUMERIC);
-        let route = format!("/v1/tenant?tenant={name}");
-        match self.get(&route).await {
-            // Nodes of version 0.1 show a tenant to administrators only, and give no advice.
-            Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => {
-                let shown = self.get(&path(tenant)).await;
-                shown.map(TenantResponse::with_advice)
-            }
-            shown => shown,
-        }
+        self.get(&format!("/v1/tenant?tenant={name}")).await
     }
 
     /// As [`Self::tenant`], for the tenant of this client: that of its options, else that of its token, else `default`.
@@ -47,7 +39,7 @@ impl Client {
     /// Says which attribute keys of a tenant are indexed. A token that may read its traces is enough.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] for an unknown tenant and from a node of version 0.1, and as every call.
+    /// [`ClientError::Refused`] for an unknown tenant, and as every call.
     pub async fn tenant_keys(&self, tenant: &str) -> Result<TenantKeysResponse, ClientError> {
         let name = utf8_percent_encode(tenant, NON_ALPHANUMERIC);
         self.get(&format!("/v1/tenant/keys?tenant={name}")).await

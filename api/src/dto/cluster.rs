@@ -6,7 +6,6 @@ use spandrel_model::cluster::{ClusterView, NewJoinToken, NodeView};
 use spandrel_model::ids::UnixNanos;
 
 use crate::input::time::Instant;
-use crate::limits::LEADER_SILENT_MS;
 
 /// One node of `GET /v1/cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,15 +133,9 @@ pub struct LostMajority {
 }
 
 impl ClusterResponse {
-    /// Fills in `lost_majority` and the nodes that are `unreachable`. Nodes of version 0.1.0 do not, and go on naming a
-    /// leader that is dead, so the client calls this too.
+    /// Fills in `lost_majority` and the nodes that are `unreachable`.
     pub(crate) fn mark_lost_majority(&mut self, now: UnixNanos) {
-        let is_silent_leader = |node: &ClusterNode| {
-            let is_silent = node.silent_ms.is_some_and(|ms| ms >= LEADER_SILENT_MS);
-            node.role == "leader" && is_silent && node.version.is_none()
-        };
-        let has_leader = self.leader.is_some() && !self.nodes.iter().any(is_silent_leader);
-        if has_leader || self.lost_majority.is_some() {
+        if self.leader.is_some() {
             return;
         }
         // The responding node has just asked each node for its version.
@@ -266,14 +259,14 @@ mod tests {
 
     const NOW_MS: u64 = 1_000_000;
 
-    /// The answer of node 1 in the form of version 0.1.0. Each voter has a silence, or `None` if it answers.
+    /// The answer of node 1. Each voter has a silence, or `None` if it answers.
     fn marked(leader: Option<usize>, silences: &[Option<u64>]) -> ClusterResponse {
         let nodes = (1..).zip(silences).map(|(node, silent_ms)| {
             json!({
                 "node": node.to_string(), "state": "up", "zone": "", "boot": 1,
                 "role": if leader == Some(node) { "leader" } else { "voter" },
                 "linkAddress": "", "httpAddress": "", "grpcAddress": "",
-                "version": silent_ms.is_none().then_some("0.1.0"), "silentMs": silent_ms,
+                "version": silent_ms.is_none().then_some("1.0.0"), "silentMs": silent_ms,
                 "primaryShards": 0, "inSyncShards": 0, "fillingShards": 0, "neededCopies": 0,
             })
         });
@@ -300,12 +293,6 @@ mod tests {
         let silent = "unreachable";
         assert_eq!(states, ["up", silent, "up", silent, silent]);
         assert_eq!(lost_for_ms(&answer), Some(4_000));
-    }
-
-    #[test]
-    fn the_dead_leader_of_an_older_node_is_no_leader() {
-        let answer = marked(Some(2), &[None, Some(5_000), Some(8_000)]);
-        assert_eq!(lost_for_ms(&answer), Some(5_000));
     }
 
     #[test]

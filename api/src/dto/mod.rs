@@ -200,13 +200,13 @@ pub struct Receipt {
     /// The node has not reached its cold store since its start. If it runs from a backup, later hours may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub store_unchecked: bool,
-    /// A trace that a late span has kept may lack the spans that were dropped at first: a node is down or runs 0.2.
+    /// A trace that a late span has kept may lack the spans that were dropped at first: a node is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_drops: bool,
 }
 
 /// The words for [`Receipt::may_lack_drops`], where an answer has no such field.
-pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node has not answered or runs 0.2";
+pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node has not answered";
 
 /// `GET /v1/traces/{traceId}` without the spans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -228,7 +228,7 @@ pub struct TraceHead {
     /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_by: Vec<String>,
-    /// The times of the trace; absent if a node of version 0.1 holds a part of it.
+    /// The times of the trace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extent: Option<TraceExtent>,
     /// Some of its spans come from archives of the cold tier. Absent if none does.
@@ -326,7 +326,7 @@ pub struct FoundTrace {
     pub columns: Vec<Vec<String>>,
     /// Spans that meet the conditions, 16 hexadecimal digits each.
     pub matched_spans: Vec<String>,
-    /// With `q`, `text` or `spss`: the sets of spans that the query has left. A node of version 0.1 gives none.
+    /// With `q`, `text` or `spss`: the sets of spans that the query has left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub span_sets: Vec<SpanSet>,
     /// The limits in force that have cut it, such as `trace_spans`.
@@ -376,7 +376,7 @@ pub struct SearchResponse {
     pub rest_before: Option<Instant>,
     /// The times and nodes that the response covers.
     pub receipt: Receipt,
-    /// All conditions as TraceQL; empty from a node of version 0.1.
+    /// All conditions as TraceQL.
     #[serde(default)]
     pub query: String,
     /// Human-readable reasons for a small result, such as a service that does not exist.
@@ -504,7 +504,7 @@ pub struct StatusResponse {
     /// The number and the error while kept traces cannot be written to blocks. They stay in the journal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paging_fails_because: Option<String>,
-    /// The oldest release that starts on the node's directory, such as `0.2`. Nodes before 0.3 do not say it.
+    /// The oldest release that starts on the node's directory.
     #[serde(default)]
     pub oldest_release: Option<String>,
     /// The settings that have limited the node in the last ten minutes, each with a value that would do.

@@ -23,10 +23,10 @@ pub struct TenantResponse {
     pub limits: Vec<LimitRow>,
     /// Its lost spans of the last 24 hours, the most first.
     pub losses: Vec<LossRow>,
-    /// The failed traces that its daily budget has dropped in the last 24 hours. Nodes of 0.2 do not count theirs.
+    /// The failed traces that its daily budget has dropped in the last 24 hours.
     #[serde(default)]
     pub failed_traces_over_budget: u64,
-    /// The latest start of a node, which has forgotten its earlier losses. Unknown with a node of 0.2.
+    /// The latest start of a node, which has forgotten its earlier losses.
     pub counted_since: Option<Instant>,
     /// Nodes that did not answer: the numbers lack theirs.
     pub silent_nodes: Vec<String>,
@@ -363,7 +363,7 @@ impl From<TenantView> for TenantResponse {
 
 impl TenantResponse {
     /// Adds the advice to each loss.
-    pub(crate) fn with_advice(mut self) -> Self {
+    fn with_advice(mut self) -> Self {
         for loss in &mut self.losses {
             loss.advice = advice(loss, &self.tenant);
         }

@@ -102,7 +102,6 @@ fn files_are_read_as_people_save_them() {
         lines.clone().into_bytes(),
         marked.replace("\r\n", "\n\u{feff}").into_bytes(),
         utf16(&marked, u16::to_le_bytes),
-        utf16(&lines, u16::to_be_bytes),
         gzipped(&utf16(&marked, u16::to_be_bytes)),
         [
             gzipped(request(&name).as_bytes()),

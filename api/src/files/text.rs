@@ -1,7 +1,8 @@
-//! Turns a file into a stream of UTF-8: undoes gzip, then UTF-16, which Windows PowerShell writes.
+//! Turns a file into a stream of UTF-8: undoes gzip, then UTF-16 with a byte order mark, which Windows PowerShell writes.
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
+use encoding_rs_io::DecodeReaderBytes;
 use flate2::read::MultiGzDecoder;
 
 use crate::limits::GROWTH_STEP_BYTES;
@@ -35,19 +36,16 @@ pub(super) fn decoded(file: Stream<'_>) -> io::Result<impl BufRead + '_> {
     if let Some((_, advice)) = others.find(|(magic, _)| start.starts_with(magic)) {
         return Err(io::Error::new(ErrorKind::InvalidData, *advice));
     }
-    // Zeros in other places than those of UTF-16 only precede the text.
-    let stream = match start.as_slice() {
-        [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => Utf16::boxed(stream, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255, 0, ..] => {
-            Utf16::boxed(stream, u16::from_be_bytes)
-        }
-        // A length, and then the first field of OTLP or the magic number of zstd.
-        [0, a, b, c, b'\n' | 0x28, ..] if !matches!([a, b, c], [0, 0, 0 | b'{']) => {
-            return Err(io::Error::new(ErrorKind::InvalidData, FRAMED));
-        }
-        _ => stream,
-    };
-    Ok(BufReader::with_capacity(GROWTH_STEP_BYTES, stream))
+    // A length, and then the first field of OTLP or the magic number of zstd.
+    if let [0, a, b, c, b'\n' | 0x28] = *start
+        && !matches!([a, b, c], [0, 0, 0 | b'{'])
+    {
+        return Err(io::Error::new(ErrorKind::InvalidData, FRAMED));
+    }
+    Ok(BufReader::with_capacity(
+        GROWTH_STEP_BYTES,
+        DecodeReaderBytes::new(stream),
+    ))
 }
 
 /// The first five bytes, and the whole stream.
@@ -55,44 +53,4 @@ fn peeked(mut stream: Stream<'_>) -> io::Result<(Vec<u8>, Stream<'_>)> {
     let mut start = Vec::new();
     stream.by_ref().take(5).read_to_end(&mut start)?;
     Ok((start.clone(), Box::new(Cursor::new(start).chain(stream))))
-}
-
-/// Reads UTF-16 as UTF-8.
-struct Utf16<'a> {
-    stream: Stream<'a>,
-    unit: fn([u8; 2]) -> u16,
-    /// Bytes that are not decoded yet: the first half of a surrogate pair.
-    raw: Vec<u8>,
-    text: Cursor<String>,
-}
-
-impl<'a> Utf16<'a> {
-    fn boxed(stream: Stream<'a>, unit: fn([u8; 2]) -> u16) -> Stream<'a> {
-        Box::new(Self {
-            stream,
-            unit,
-            raw: Vec::new(),
-            text: Cursor::default(),
-        })
-    }
-
-    fn decode_more(&mut self) -> io::Result<()> {
-        let mut step = self.stream.by_ref().take(GROWTH_STEP_BYTES as u64);
-        let is_end = step.read_to_end(&mut self.raw)? < GROWTH_STEP_BYTES;
-        let (pairs, _) = self.raw.as_chunks();
-        let mut units: Vec<u16> = pairs.iter().copied().map(self.unit).collect();
-        units.pop_if(|last| !is_end && (0xd800..0xdc00).contains(last));
-        self.raw.drain(..units.len() * 2);
-        self.text = Cursor::new(String::from_utf16_lossy(&units));
-        Ok(())
-    }
-}
-
-impl Read for Utf16<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.text.fill_buf()?.is_empty() {
-            self.decode_more()?;
-        }
-        self.text.read(into)
-    }
 }

@@ -123,7 +123,7 @@ impl Queries {
         };
         let (mut page, search, _) = search.page(&self.node, tenant).await?;
         if without_hints {
-            // The `export` of 0.2 fails on any missing part. The page's own hint still names the expired drops.
+            // An export fails on any missing part, and no request returns these. The page's own hint still names them.
             page.receipt.accept_expired_drops();
         }
         let end = proto::SearchEnd {

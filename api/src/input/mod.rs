@@ -5,7 +5,7 @@ pub(crate) mod cursor;
 pub(crate) mod declared;
 pub(crate) mod error;
 pub(crate) mod jaeger;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod oracle;
 pub(crate) mod parameters;
 pub(crate) mod query;

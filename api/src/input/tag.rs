@@ -1,6 +1,6 @@
 //! Conditions on one attribute, such as `key=value`, `key != "value"`, `key=/pay/*` and `key>=500`.
 //!
-//! Release 0.1 reads every sign except a comparison with a number as part of the key or the value. Attributes can
+//! The literal reading takes every sign except a comparison with a number as part of the key or the value. Attributes can
 //! contain such signs, so a `tag` finds both what it says literally and what it means.
 
 use spandrel_model::batch::{SpanKind, StatusCode};
@@ -97,7 +97,7 @@ pub(crate) fn read_tag(tag: &str) -> Result<Predicate, PortError> {
     Ok(Predicate::Any(readings))
 }
 
-/// The reading of release 0.1. It splits `key:value` or `key=value` at the first separator. A comparison sign before
+/// The literal reading. It splits `key:value` or `key=value` at the first separator. A comparison sign before
 /// the separators makes it a comparison, if a number follows.
 pub(crate) fn literal(tag: &str) -> Option<Test> {
     // A key such as `:authority` may begin with a separator.

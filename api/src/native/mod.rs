@@ -28,7 +28,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use serde::Serialize;
-use spandrel_model::otlp::RulesFile;
+use spandrel_model::edits::RulesFile;
 use spandrel_model::settings::{IndexedKeys, SpanLinks};
 use spandrel_model::tenancy::{Right, SignIn};
 

@@ -44,7 +44,6 @@ declare! {
 
 impl Question for CostParameters {
     type Answer = CostResponse;
-    const FEATURE: &'static str = "report of cost";
 }
 
 impl Operation for CostParameters {

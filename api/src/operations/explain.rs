@@ -54,7 +54,6 @@ declare! {
 
 impl Question for Explain {
     type Answer = Explanation;
-    const FEATURE: &'static str = "explanations";
 }
 
 impl Operation for Explain {

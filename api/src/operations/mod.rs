@@ -87,8 +87,6 @@ pub(crate) trait Operation: Declared + Send + 'static {
 pub trait Question: Operation + Sent {
     /// Its response.
     type Answer: DeserializeOwned;
-    /// What a node without this operation lacks, for the error.
-    const FEATURE: &'static str;
 }
 
 /// What operations work with. All protocols share it, so that its limits hold for the node.

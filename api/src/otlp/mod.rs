@@ -4,7 +4,7 @@ mod admission;
 mod body;
 mod budget;
 mod decompress;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod decompress_oracle;
 mod exports;
 mod grpc;

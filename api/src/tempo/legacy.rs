@@ -90,8 +90,8 @@ fn containing(part: &str) -> Result<Pattern, PortError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use spandrel_model::edits::{RulesFile, TenantKey};
     use spandrel_model::ids::TenantId;
-    use spandrel_model::otlp::{RulesFile, TenantKey};
     use spandrel_model::query::Statement;
 
     use super::*;

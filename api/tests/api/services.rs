@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spandrel_api::client::{
-    Client, ClientError, ClientOptions, MapParameters, StatisticsParameters,
-};
+use spandrel_api::client::{MapParameters, StatisticsParameters};
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::Receipt;
@@ -16,7 +14,7 @@ use spandrel_model::services::{
 
 use crate::client::client;
 use crate::support::fake_counts::FakeCounts;
-use crate::support::{Fake, Node, bind, receipt};
+use crate::support::{Fake, Node, receipt};
 
 const STATISTICS: &str = "/v1/services/statistics";
 const DEPENDENCIES: &str = "/jaeger/api/dependencies";
@@ -216,7 +214,7 @@ async fn the_map_is_the_same_by_both_protocols() {
     assert_eq!(asked().as_deref(), Some("pay"));
 }
 
-/// Beside a node of 0.2, which counts no ports, two services seemed to share a third host.
+/// Beside counts without ports, two services seemed to share a third host.
 #[tokio::test]
 async fn the_map_says_that_the_address_of_some_calls_is_unknown() {
     for (other, hints) in [("", 1), (":9443", 0)] {
@@ -295,24 +293,6 @@ async fn namespaces_and_environments_are_the_same_by_both_protocols() {
     assert_eq!(json!(client.statistics(&of_rows).await.unwrap()), rows);
     assert_eq!(json!(client.service_map(&of_map).await.unwrap()), map);
     assert_asked();
-}
-
-#[tokio::test]
-async fn a_node_without_the_calls_is_named_as_too_old() {
-    let listener = bind().await;
-    let options = ClientOptions {
-        addr: listener.local_addr().unwrap().to_string(),
-        ..ClientOptions::default()
-    };
-    let unknown = async || tonic::Status::unimplemented("").into_http::<axum::body::Body>();
-    let router = axum::Router::new().fallback(unknown);
-    tokio::spawn(async { axum::serve(listener, router).await });
-    let client = Client::connect(options).await.unwrap();
-    let statistics = client.statistics(&StatisticsParameters::default()).await;
-    let map = client.service_map(&MapParameters::default()).await;
-    for error in [statistics.unwrap_err(), map.unwrap_err()] {
-        assert!(matches!(error, ClientError::Unsupported { .. }), "{error}");
-    }
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const LISTS = {
 };
 
 test("the searches of edges know the same attributes as the scanner", async () => {
-  const source = await read("../../../storage/model/src/meaning/attributes.rs");
+  const source = await read("../../../storage/model/src/spans/meaning/attributes.rs");
   const scanner = source.slice(source.indexOf("struct Attributes"));
   const offered = {};
   for (const arm of scanner.matchAll(/((?:b"[^"]+"[\s|]*)+)=>[\s{]*self\.(\w+)/g)) {

@@ -204,11 +204,11 @@ test("a draft does not undo a newer version unasked, and refusals and warnings a
       assert.equal((await inForce()).version, newer.version);
       await press(page, "Let my draft replace this version");
 
-      const error = { code: "older_nodes", message: "these run an older version: 3" };
+      const error = { code: "settings", message: "no leader is known" };
       const refuse = (route) => route.fulfill({ status: 503, json: { error } });
       await page.route("**/v1/admin/policy", refuse, { times: 1 });
       await applyWith(page, token);
-      await page.getByText("These run an older version: 3.").waitFor();
+      await page.getByText("No leader is known.").waitFor();
 
       await applyWith(page, token);
       await page.getByText(/^Warning: .*platinum/).waitFor();

@@ -5,7 +5,7 @@
 // The included files also have what only their tests use.
 #![allow(dead_code, unused_imports)]
 
-#[path = "../../../storage/model/src/otlp/edits/any_request_test.rs"]
+#[path = "../../../storage/model/src/control/edits/any_request_test.rs"]
 mod any_request_test;
 #[path = "../../../storage/tests/support/count_sheet.rs"]
 mod count_sheet;
@@ -21,13 +21,13 @@ mod sealed_frame;
 mod sealed_page;
 #[path = "../../../storage/tests/support/sealed_scan.rs"]
 mod sealed_scan;
-#[path = "../../../storage/model/src/otlp/edits/secrecy_test.rs"]
+#[path = "../../../storage/model/src/control/edits/secrecy_test.rs"]
 mod secrecy_test;
 #[path = "../../../storage/model/tests/series_encoding.rs"]
 mod series_encoding;
 #[path = "../../../storage/model/tests/series_support.rs"]
 mod series_support;
-#[path = "../../../storage/model/src/otlp/edits/test_support.rs"]
+#[path = "../../../storage/model/src/control/edits/test_support.rs"]
 mod test_support;
 #[path = "../../../storage/model/tests/traceql_text.rs"]
 mod traceql_text;
@@ -37,7 +37,7 @@ use std::sync::LazyLock;
 use Oracle::{Bytes, Text};
 use spandrel_api::testing as api;
 // The files from within the model's crate name these by `crate::`.
-use spandrel_model::{ids, interest, otlp};
+use spandrel_model::{edits, ids, interest, otlp};
 
 #[derive(Clone, Copy)]
 enum Oracle {
@@ -50,7 +50,7 @@ enum Oracle {
 const TARGETS: &[(&str, usize, &str, Oracle)] = &[
     ("scanner_equals_prost", 4_096, "storage/model/tests/corpus", Bytes(otlp_support::oracle::check)),
     ("attribute_rules", 4_096, "storage/model/tests/corpus", Bytes(any_request_test::check_any)),
-    ("policy_file", 8_192, "storage/model/src/policy", Text(policy_text::check_any)),
+    ("policy_file", 8_192, "storage/model/src/sampling/policy", Text(policy_text::check_any)),
     ("traceql", 1_024, "storage/model/tests/queries", Text(traceql_text::check_any)),
     ("series_sums", 4_096, "", Bytes(series_encoding::check_any)),
     ("otlp_json", 4_096, "storage/model/tests/corpus", Bytes(api::check_otlp_json)),

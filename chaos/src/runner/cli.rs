@@ -47,7 +47,7 @@ pub(crate) struct RunArgs {
     /// Each node has a disk of its own for it, a tmpfs: as root, or by unshare --map-root-user --mount.
     /// clock: the wall clock of a node jumps by some ten seconds or runs off, and some seconds later it is right.
     /// Its nodes are another program: cargo build -p spandrel --example shifted_clock.
-    /// upgrade: SIGTERM of all nodes, one after the other, each started again as the version before, and then back.
+    /// upgrade: SIGTERM of all nodes, and then a start of all.
     /// leave: a node leaves and is removed; some seconds later a new one joins in its place.
     #[arg(long, value_name = "LIST", value_parser = parse_nemeses, verbatim_doc_comment)]
     pub(crate) nemesis: Nemeses,

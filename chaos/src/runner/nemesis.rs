@@ -30,8 +30,7 @@ pub(crate) enum Nemesis {
     DiskFull,
     /// The node's wall clock jumps or drifts; then it is set right.
     Clock,
-    /// All nodes, one after the other, are stopped by SIGTERM and started as the previous version; later they return to
-    /// this one.
+    /// All nodes are stopped by SIGTERM and started again, as for an upgrade.
     Upgrade,
     /// The node leaves, its process ends, and a new one joins in its place.
     Leave,

@@ -23,9 +23,6 @@ use super::shift::Shift;
 /// Flags of every node. The recovery window covers the longest run, at the end of which dropped traces are fetched.
 const ARGUMENTS: [&str; 2] = ["--memory=368MiB", "--journal-recovery-window=3h"];
 
-/// The flag with which a node uses the protocol of the previous version.
-const VERSION_BEFORE: &str = "--link-version=2";
-
 /// The disks and clocks that nodes need for these faults.
 pub(crate) fn machine(nemeses: &Nemeses) -> MachineOptions {
     MachineOptions {
@@ -57,13 +54,6 @@ pub(crate) struct Ending {
     pub(crate) clients: anyhow::Result<()>,
     /// Whether every node's answers keep the promises.
     pub(crate) examined: anyhow::Result<()>,
-}
-
-/// The protocol version with which a node is started.
-#[derive(Debug, Clone, Copy)]
-enum Version {
-    Before,
-    Now,
 }
 
 /// Why the faults ended early.
@@ -184,11 +174,7 @@ impl Trial {
             stroke.hold
         ));
         let asked = usize::from(victim == 0);
-        let injected = match nemesis {
-            Nemesis::Upgrade => self.upgrade_and_back(stroke).await,
-            _ => self.inject_one(stroke).await,
-        };
-        injected.map_err(Failure::Cluster)?;
+        self.inject_one(stroke).await.map_err(Failure::Cluster)?;
         self.say("settled");
         tokio::time::sleep(CALM).await;
         self.settle(asked).await.map_err(Failure::Cluster)
@@ -214,29 +200,6 @@ impl Trial {
         Ok(())
     }
 
-    /// Replaces each node in turn, from the victim on, by one of the previous version, and later back.
-    async fn upgrade_and_back(&mut self, stroke: Stroke) -> anyhow::Result<()> {
-        for version in [Version::Before, Version::Now] {
-            for step in 0..self.cluster.len() {
-                let victim = (stroke.victim + step) % self.cluster.len();
-                let node = self.cluster.node_mut(victim);
-                match version {
-                    Version::Before => node.add_argument(VERSION_BEFORE),
-                    Version::Now => node.drop_argument(VERSION_BEFORE),
-                }
-                let step = Stroke {
-                    victim,
-                    hold: Duration::ZERO,
-                    ..stroke
-                };
-                self.inject_one(step).await?;
-            }
-            self.say(&format!("all nodes are of the version {version:?}"));
-            tokio::time::sleep(stroke.hold).await;
-        }
-        Ok(())
-    }
-
     async fn strike(&mut self, stroke: Stroke) -> anyhow::Result<()> {
         let victim = stroke.victim;
         match stroke.nemesis {
@@ -257,7 +220,8 @@ impl Trial {
                 self.say(done.as_deref().unwrap_or("there is nothing that could rot"));
                 Ok(())
             }
-            Nemesis::Restart | Nemesis::Upgrade => self.cluster.node_mut(victim).stop().await,
+            Nemesis::Restart => self.cluster.node_mut(victim).stop().await,
+            Nemesis::Upgrade => self.cluster.stop_all().await,
             Nemesis::DiskFull => self.fill_disk(stroke),
             // `hold` sets the clock.
             Nemesis::Clock => Ok(()),
@@ -310,9 +274,8 @@ impl Trial {
     async fn heal(&mut self, stroke: Stroke) -> anyhow::Result<()> {
         let victim = stroke.victim;
         match stroke.nemesis {
-            Nemesis::Kill | Nemesis::Restart | Nemesis::Rot | Nemesis::Upgrade => {
-                self.start_again(victim).await
-            }
+            Nemesis::Kill | Nemesis::Restart | Nemesis::Rot => self.start_again(victim).await,
+            Nemesis::Upgrade => self.cluster.restart_all().await,
             Nemesis::DiskFull => {
                 self.cluster.node(victim).disk()?.clear()?;
                 // A node whose write failed has stopped itself; its supervisor would start it again.

@@ -5,7 +5,7 @@ mod program_0_1;
 use spandrel_chaos::node_process::NodeProcess;
 
 #[tokio::test]
-async fn a_program_for_the_client_of_0_1_works() {
+async fn a_program_for_the_released_client_works() {
     let _turn = crate::turn::beside_others().await;
     let node = NodeProcess::start(&["--memory=368MiB", "--keep-all"], None);
     let node = node.await.unwrap();

@@ -167,8 +167,6 @@ async fn a_tier_that_does_not_exist_is_warned_of() {
         .await
         .unwrap();
     assert!(node.log().contains("tier `premium`, which does not exist"));
-    let (audit, _) = run(&node, &["audit"]).await;
-    assert!(audit.contains("oldest link version"), "{audit}");
 
     run_on_file(&node, ["tenant", "apply"], tiers).await;
     let misspelt = policy.replace("[premium]", "[premum]")

@@ -38,6 +38,6 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
 #[allow(clippy::disallowed_methods)] // the validity of a certificate begins when it is issued
 fn today() -> jiff::civil::Date {
     jiff::Timestamp::now()
-        .to_zoned(jiff::tz::TimeZone::UTC)
+        .to_zoned_datetime(jiff::tz::TimeZone::UTC)
         .date()
 }

@@ -66,7 +66,7 @@ pub fn options(args: NodeArgs) -> Result<NodeStartOptions, ConfigError> {
 }
 
 /// Checks the retention with which a cluster is founded. One that is too long for the shards only gets a warning, because
-/// 0.1 founds such clusters.
+/// the command lines of running clusters may have it.
 pub(super) fn check_founding_retention(options: &NodeStartOptions) -> anyhow::Result<()> {
     let longest = longest_retention(options.shards);
     if options.retention_seconds <= longest {
@@ -164,7 +164,6 @@ mod tests {
         for argument in ["--retention=1h", "--retention=341d", "--shards=4096"] {
             checked(parse(&[argument])).unwrap();
         }
-        // Scripts that found a cluster with 0.1 go on working.
         let founded = |argument| check_founding_retention(&options(parse(&[argument])).unwrap());
         assert!(founded("--retention=365d").is_ok() && founded("--retention=59m").is_err());
     }

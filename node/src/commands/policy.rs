@@ -136,13 +136,11 @@ fn differences(set: &PolicySet) -> Vec<String> {
         .collect()
 }
 
-/// A sentence for each policy that can drop traces which it kept in version 0.1.
+/// A sentence for each policy that can drop traces which the Collector keeps.
 fn further_drops(set: &PolicySet) -> Vec<String> {
-    let sentence = |name| format!("`{name}` can drop more traces than in Spandrel 0.1: {BY_VALUE}");
-    set.dropping_more_by_value()
-        .into_iter()
-        .map(sentence)
-        .collect()
+    let sentence =
+        |name| format!("`{name}` can drop more traces than in the Collector: {BY_VALUE}");
+    Vec::from_iter(set.dropping_more_by_value().into_iter().map(sentence))
 }
 
 fn render(policies: &[String]) -> String {

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use spandrel_api::{CorsOrigin, PublicPath};
-use spandrel_link::NEWEST_VERSION;
 use spandrel_model::amount::{format_period, format_size};
 use spandrel_model::tenancy::AccessMode;
 
@@ -25,8 +24,6 @@ pub struct NodeStartOptions {
     pub link_addr: SocketAddr,
     /// The link address as other nodes reach it.
     pub advertise_addr: HostPort,
-    /// The newest protocol version to use between nodes.
-    pub link_version: u16,
     /// Directory with the TLS files for links between nodes; `None` for links without TLS.
     pub link_tls_dir: Option<PathBuf>,
     /// File with the secret that lets nodes join; `None` if only join tokens do.
@@ -114,8 +111,6 @@ impl NodeStartOptions {
             ))),
             journal_max_bytes: Some(format_size(self.journal_max_bytes)),
             disk_reserve: self.disk_reserve_bytes.map(format_size),
-            // Not written down unless it was chosen: a saved file must not pin the version after an upgrade.
-            link_version: (self.link_version != NEWEST_VERSION).then_some(self.link_version),
         }
     }
 }

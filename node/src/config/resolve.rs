@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use spandrel_api::{CorsOrigin, InvalidPath, PublicPath};
-use spandrel_link::{NEWEST_VERSION, OLDEST_VERSION};
 use spandrel_model::amount::format_size;
 use spandrel_model::amount::{parse_period_ms, parse_size};
 use spandrel_runtime::budget::memory::MemoryBudget;
@@ -38,7 +37,6 @@ impl NodeSettings {
                 })?,
                 None => HostPort::from(link_addr),
             },
-            link_version: self.link_version.unwrap_or(NEWEST_VERSION),
             link_tls_dir: self.link_tls_dir,
             join_secret_file: self.join_secret_file,
             tls_cert: self.tls_cert,
@@ -137,13 +135,6 @@ impl NodeStartOptions {
         }
         if !(1..=7).contains(&self.replication) {
             return refuse("replication", "1 to 7", self.replication.to_string());
-        }
-        if !(OLDEST_VERSION..=NEWEST_VERSION).contains(&self.link_version) {
-            return refuse(
-                "link_version",
-                "one of the versions of the links that this program speaks",
-                self.link_version.to_string(),
-            );
         }
         if self.journal_max_bytes < MIN_JOURNAL_BYTES {
             return refuse(

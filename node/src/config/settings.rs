@@ -144,14 +144,6 @@ pub struct NodeSettings {
     /// disk]
     #[arg(long, env = "SPANDREL_DISK_RESERVE", value_name = "SIZE")]
     pub disk_reserve: Option<String>,
-    /// Speak to other nodes as this version of the links did, to try an upgrade
-    #[arg(
-        long,
-        env = "SPANDREL_LINK_VERSION",
-        hide = true,
-        value_name = "NUMBER"
-    )]
-    pub link_version: Option<u16>,
 }
 
 impl NodeSettings {
@@ -208,7 +200,6 @@ impl NodeSettings {
                 .or(other.journal_recovery_window),
             journal_max_bytes: self.journal_max_bytes.or(other.journal_max_bytes),
             disk_reserve: self.disk_reserve.or(other.disk_reserve),
-            link_version: self.link_version.or(other.link_version),
         }
     }
 }

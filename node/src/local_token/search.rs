@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::destination::Destination;
-use super::{LocalNode, NODE_FILE, TOKEN_FILE, own_network, user_nodes};
+use super::{LocalNode, own_network, user_nodes};
 
 /// The default data directory, and that of the Debian package.
 const USUAL_DIRECTORIES: [&str; 2] = ["./spandrel-data", "/var/lib/spandrel"];
@@ -17,9 +17,6 @@ pub(crate) struct Found {
 /// The token of the node that listens at `addr`, if this user can read it: in the directory that the command names, in
 /// the usual ones, or in those of the user's other nodes.
 pub(crate) fn find(named: Option<&Path>, addr: &str) -> Option<Found> {
-    if let Some(found) = named.and_then(|directory| of_older_node(directory, addr)) {
-        return Some(found);
-    }
     // A named directory may be that of a container which publishes its ports.
     let named = named.and_then(LocalNode::running_on);
     let is_named = named.is_some();
@@ -45,33 +42,4 @@ pub(crate) fn find(named: Option<&Path>, addr: &str) -> Option<Found> {
         );
     }
     found
-}
-
-/// A node of 0.1 does not say where it listens, so the user who names its directory is believed.
-fn of_older_node(directory: &Path, addr: &str) -> Option<Found> {
-    if directory.join(NODE_FILE).exists() {
-        return None;
-    }
-    let token = std::fs::read_to_string(directory.join(TOKEN_FILE)).ok()?;
-    Destination::on_this_machine(addr).map(|_| Found {
-        addr: addr.to_owned(),
-        token: token.trim().to_owned(),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_token_of_an_older_node_stays_on_this_machine() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join(TOKEN_FILE), "spandrel-admin-1f\n").unwrap();
-        let token = |addr| of_older_node(directory.path(), addr).map(|found| found.token);
-        assert_eq!(
-            token("localhost:3200").as_deref(),
-            Some("spandrel-admin-1f")
-        );
-        assert_eq!(token("https://192.0.2.7"), None);
-    }
 }

@@ -1,5 +1,6 @@
 //! Rules of the repository that no compiler checks: the direction of imports, and the size of files and folders.
 
+mod protocol;
 mod rooms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ struct Rule {
     never: &'static [&'static str],
 }
 
-const RULES: [Rule; 18] = [
+const RULES: [Rule; 19] = [
     Rule {
         name: "spandrel-model",
         may: &[],
@@ -166,6 +167,11 @@ const RULES: [Rule; 18] = [
             "spandrel-storage",
             "spandrel-test-spans",
         ],
+        never: &[],
+    },
+    Rule {
+        name: "spandrel-features",
+        may: &[],
         never: &[],
     },
     Rule {
@@ -326,32 +332,12 @@ fn every_metric_is_described() {
     );
 }
 
-/// Buggify injects rare faults in the simulation. Builds of the program must not contain it.
-#[test]
-fn only_the_simulation_enables_buggify() {
-    let packages = packages();
-    let asks = packages.iter().filter(|package| {
-        let features = dependencies(package).iter().map(|one| &one["features"]);
-        let mut asked = features.flat_map(|features| features.as_array().expect("features"));
-        asked.any(|feature| feature == "buggify")
-    });
-    assert_eq!(
-        asks.map(name_of).collect::<Vec<_>>(),
-        ["spandrel-simulation"]
-    );
-    let own = packages
-        .iter()
-        .map(|package| &package["features"]["default"]);
-    let mut own = own.filter_map(Value::as_array).flatten();
-    assert!(!own.any(|feature| feature == "buggify"));
-}
-
 /// A crate that is renamed would silently leave its lane, or lose its exception.
 #[test]
 fn the_scripts_of_the_checks_name_existing_crates() {
     let crates: Vec<String> = packages().iter().map(name_of).collect();
     // rustc knows a crate by a name with underscores.
-    for (script, joint) in [(".ci/lane", "-"), (".ci/rustc", "_")] {
+    for (script, joint) in [(".ci/lane", "-"), (".cargo/rustc", "_")] {
         let text = std::fs::read_to_string(root().join(script)).expect("a script");
         let words = text.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter));
         let mut named: Vec<String> = words

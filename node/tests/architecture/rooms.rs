@@ -293,3 +293,41 @@ fn rooms_of_query_import_in_one_direction_and_kinds_know_no_tier() {
     assert!(kinds > 0, "the kinds have moved");
     assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
 }
+
+/// The rooms of `storage/model`. Each imports only earlier ones.
+const MODEL_ROOMS: [&str; 6] = ["base", "spans", "language", "sampling", "counts", "control"];
+
+#[test]
+fn rooms_of_the_model_import_in_one_direction() {
+    let sources = files_ending("rs");
+    let modules = sources.iter().filter_map(|(file, source)| {
+        let names = file.strip_prefix("storage/model/src").ok()?.iter();
+        let names = names.map(|name| name.to_str().expect("a name").trim_end_matches(".rs"));
+        let module = Vec::from_iter(
+            ["crate"]
+                .into_iter()
+                .chain(names.filter(|name| *name != "mod")),
+        );
+        (module[1] != "lib").then_some((file, source, module))
+    });
+    let modules = Vec::from_iter(modules);
+    // The library exports each module of a room under its own name.
+    let mut ranks = BTreeMap::new();
+    for (file, _, module) in &modules {
+        let rank = MODEL_ROOMS.iter().position(|room| *room == module[1]);
+        let rank = rank.unwrap_or_else(|| panic!("{} is in no room", file.display()));
+        ranks.extend(module[1..].iter().take(2).map(|name| (*name, rank)));
+    }
+    let mut broken = Vec::new();
+    for (file, source, module) in &modules {
+        for path in paths(module, source) {
+            if let ["crate", name, ..] = path[..]
+                && ranks.get(name).is_none_or(|rank| *rank > ranks[module[1]])
+            {
+                broken.push(format!("{}: {}", file.display(), path.join("::")));
+            }
+        }
+    }
+    assert!(ranks.len() > MODEL_ROOMS.len(), "the rooms have moved");
+    assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
+}

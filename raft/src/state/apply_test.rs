@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use spandrel_model::edits::{AttributeAction, AttributeRule};
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
-use spandrel_model::otlp::{AttributeAction, AttributeRule};
 
 use super::tenancy_test::change_command;
 use super::*;

@@ -121,7 +121,7 @@ pub enum Command {
         /// Its new start id.
         start_id: NodeStartId,
     },
-    /// An operator changes a setting. Only for a cluster in which all nodes know this command.
+    /// An operator changes a setting.
     Change(Box<Change>),
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::added_keys::STANDARD_KEYS;
-use spandrel_model::otlp::AttributeRule;
+use spandrel_model::edits::AttributeRule;
 
 /// The sampling policies in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct AttributeSettings {
     pub version: u32,
     /// The rules, in order. The document with the rules takes their place.
     pub rules: Vec<AttributeRule>,
-    /// The keys that nodes of 0.1 index. They never change: later nodes read the document of the indexed keys.
+    /// Unused, but part of the stored form: a document has the indexed keys.
     pub indexed_keys: Vec<String>,
 }
 

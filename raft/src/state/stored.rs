@@ -3,15 +3,15 @@
 
 use std::str::FromStr;
 
+use spandrel_model::edits::RulesFile;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::RulesFile;
 use spandrel_model::settings::{Kind, Stored, StoredSettings, Update};
 
 use super::apply::next_version;
 use super::tenancy::{Action, Document, DocumentChange, DocumentKey};
 use super::{ClusterState, Conflict, PolicyChange, ReplicationChange, RetentionChange};
 
-/// The start of the first line of the rules' document, which ends in their version. To older nodes it is a comment.
+/// The start of the first line of the rules' document, which ends in their version.
 const VERSION_LINE: &str = "# version ";
 
 impl StoredSettings for ClusterState {

@@ -151,13 +151,13 @@ pub enum Action {
     SetAttributes(AttributesChange),
     /// Makes a tenant known; a known one is left as it is.
     CreateTenant(TenantId),
-    /// Removes a tenant and changes documents: all of that or nothing. It needs link version 5.
+    /// Removes a tenant and changes documents: all of that or nothing.
     DeleteTenant {
         /// The tenant; not `default`.
         tenant: TenantId,
         /// The changes, at most one for each document.
         changes: Vec<DocumentChange>,
     },
-    /// Changes the number of replicas. It needs link version 6.
+    /// Changes the number of replicas.
     SetReplication(ReplicationChange),
 }

@@ -39,7 +39,7 @@ fn set(name: &str, expected_version: u32, text: Option<String>) -> Action {
     }
 }
 
-/// Nodes of 0.1 decode the number of a variant and then its fields.
+/// Stored logs have the number of a variant and then its fields.
 #[test]
 fn changes_of_settings_have_their_released_bytes() {
     fn bytes(value: &impl serde::Serialize) -> Vec<u8> {

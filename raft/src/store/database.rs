@@ -8,10 +8,10 @@ use std::sync::Arc;
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use spandrel_storage::disk::{Backend, Disk};
+use spandrel_storage::disk::{Backend, Disk, DiskFile};
 use tokio::sync::watch;
 
-use super::{Identity, fence};
+use super::Identity;
 use crate::codec::{self, Kind};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::state::ClusterState;
@@ -33,7 +33,6 @@ pub(super) mod key {
     pub(in crate::store) const VOTE: &str = "vote";
     pub(in crate::store) const COMMITTED: &str = "committed";
     pub(in crate::store) const PURGED: &str = "purged";
-    pub(in crate::store) const FENCED: &str = "fenced";
     pub(in crate::store) const SNAPSHOT_META: &str = "snapshot meta";
     pub(in crate::store) const SNAPSHOT_STATE: &str = "snapshot state";
 }
@@ -118,9 +117,6 @@ impl Database {
             put(transaction, key::COMMITTED, Kind::LogId, last)?;
             put(transaction, key::PURGED, Kind::LogId, last)?;
             put(transaction, key::SNAPSHOT_META, Kind::SnapshotMeta, meta)?;
-            if fence::is_needed(state) {
-                fence::raise(transaction)?;
-            }
             let state = state.seal().map_err(io::Error::other)?;
             put_bytes(transaction, key::SNAPSHOT_STATE, &state)
         })
@@ -167,10 +163,7 @@ impl Database {
         Ok(database)
     }
 
-    fn with_backend(
-        path: &Path,
-        backend: Box<dyn redb::StorageBackend>,
-    ) -> Result<Self, StoreError> {
+    fn with_backend(path: &Path, backend: Box<dyn DiskFile>) -> Result<Self, StoreError> {
         let redb = redb::Builder::new()
             .set_cache_size(LOG_CACHE_BYTES)
             // Reads the whole file (some MiB), so that damage is an error here rather than a panic later.

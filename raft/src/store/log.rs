@@ -143,8 +143,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 .retain_in(..=upto.index, |_, _| false)
                 .map_err(redb_error)?;
             drop(table);
-            put(transaction, key::PURGED, Kind::LogId, &upto)?;
-            super::fence::renew(transaction)
+            put(transaction, key::PURGED, Kind::LogId, &upto)
         })?;
         Ok(())
     }

@@ -9,8 +9,8 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::watch;
 
+use super::Database;
 use super::database::{StoreError, key, put, put_bytes};
-use super::{Database, fence};
 use crate::codec::Kind;
 use crate::state::{Applied, ClusterState};
 use crate::types::{LogId, Membership, Outcome, Snapshot, SnapshotMeta, TypeConfig};
@@ -29,8 +29,6 @@ pub(crate) struct StateMachine {
     state: Arc<ClusterState>,
     published: watch::Sender<Arc<ClusterState>>,
     pub(crate) observer: Arc<OnceLock<Observer>>,
-    /// This process has written the [`fence`].
-    is_fenced: bool,
 }
 
 impl StateMachine {
@@ -43,7 +41,6 @@ impl StateMachine {
             state: Arc::default(),
             published: watch::Sender::new(Arc::default()),
             observer: Arc::default(),
-            is_fenced: false,
         };
         let meta = machine
             .database
@@ -85,10 +82,6 @@ impl StateMachine {
 
     /// Shows the state to its readers, once the directory has recorded what follows from it.
     fn publish(&mut self) -> io::Result<()> {
-        if !self.is_fenced && fence::is_needed(&self.state) {
-            self.database.write(fence::raise)?;
-            self.is_fenced = true;
-        }
         if let Some(observe) = self.observer.get() {
             observe(&self.state)?;
         }

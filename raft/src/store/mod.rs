@@ -8,7 +8,6 @@
 //! wait are openraft's own, and writes then happen in the order of the calls, in the simulation as in production.
 
 mod database;
-mod fence;
 mod identity;
 mod log;
 mod machine;

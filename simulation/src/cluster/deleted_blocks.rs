@@ -49,7 +49,7 @@ impl Driver {
 
     pub(super) fn uncopied(&self) -> Option<String> {
         let state = self.fleet.newest()?;
-        let pieces = lacking(&state, &BTreeSet::new()) + lacking_cells(&state, &|_| false);
+        let pieces = lacking(&state, &BTreeSet::new()) + lacking_cells(&state);
         (pieces > 0).then(|| format!("{pieces} pieces of older data lack a copy"))
     }
 }

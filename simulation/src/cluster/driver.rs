@@ -402,7 +402,7 @@ impl Driver {
             self.pass(100)?;
         }
         // If a cell that a query needs stays without a whole copy, P5 fails.
-        let is_copying = |state: Arc<ClusterState>| lacking_cells(&state, &|_| false) > 0;
+        let is_copying = |state: Arc<ClusterState>| lacking_cells(&state) > 0;
         while self.now_ms() < until && self.fleet.newest().is_some_and(is_copying) {
             self.pass(100)?;
         }

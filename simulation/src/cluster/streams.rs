@@ -56,7 +56,6 @@ impl LinkFactory for SimulatedLinks {
                 kernel: self.kernel.clone(),
                 accepted: Mutex::new(accepted),
             }),
-            newest_version: spandrel_link::NEWEST_VERSION,
             seed: self.seed,
             halt: Arc::clone(&self.halt),
         };

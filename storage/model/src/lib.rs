@@ -4,6 +4,9 @@
 //! It is the leaf of the workspace, so that trace decisions can be tested with nothing around them: the same inputs
 //! give the same decision in a unit test, in the simulation and in production.
 //!
+//! Each folder is a room with one job, and imports only the rooms before it: `base`, `spans`, `language`, `sampling`,
+//! `counts`, `control`. Their modules are exported without the room.
+//!
 //! Invariants:
 //! - Time and seeds are arguments.
 //! - Nothing that a client sent may panic, allocate without bound or recurse without bound. All bounds are in
@@ -14,42 +17,21 @@
 //!
 //! `tests/scanner_*` compare the scanner in [`otlp`] with prost, on generated, damaged and committed inputs.
 
-pub mod added_keys;
-pub mod amount;
-pub mod batch;
-pub mod cluster;
-pub mod cold;
-pub mod credit;
-pub mod error;
-pub mod evaluate;
-pub mod ids;
-pub mod interest;
-pub mod limits;
-pub mod meaning;
-pub mod otlp;
-pub mod pem;
-pub mod policy;
-pub mod ports;
-pub mod predicate;
-pub mod query;
-mod re2;
-pub mod routing;
-pub mod search;
-pub mod search_plan;
-pub mod series;
-pub mod services;
-pub mod settings;
-pub mod shard_set;
-pub mod span_tree;
-pub mod splitmix;
-pub mod stop;
-pub mod summary;
-pub mod survey;
-pub mod template;
-pub mod tenancy;
-pub mod text_file;
-pub mod traceql;
-mod tracestate;
-pub mod varint;
-pub mod verdict;
-pub mod yaml;
+mod base;
+mod control;
+mod counts;
+mod language;
+mod sampling;
+mod spans;
+
+pub use base::{
+    amount, credit, error, ids, limits, pem, routing, shard_set, splitmix, stop, text_file, varint,
+    yaml,
+};
+use base::{re2, tenant_limit};
+pub use control::{cluster, cold, edits, ports, settings, tenancy};
+pub use counts::{services, survey};
+pub use language::{evaluate, predicate, query, search, search_plan, series, template, traceql};
+pub use sampling::{policy, summary, verdict};
+use spans::tracestate;
+pub use spans::{added_keys, batch, interest, meaning, otlp, span_tree};

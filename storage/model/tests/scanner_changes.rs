@@ -12,15 +12,14 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use prost::Message;
+use spandrel_model::edits::{RuleEngine, RulesFile, TenantKey};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::interest::Interests;
 use spandrel_model::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_NAME_BYTES, MAX_SPAN_ATTRIBUTES,
     MAX_SPAN_BYTES, MAX_SPAN_EVENTS, MAX_SPAN_LINKS,
 };
-use spandrel_model::otlp::{
-    CHANGED_KEY, ChangeReason, RuleEngine, RulesFile, ScanRules, Scanned, TenantKey, scan_request,
-};
+use spandrel_model::otlp::{CHANGED_KEY, ChangeReason, ScanRules, Scanned, scan_request};
 
 /// The first span as stored.
 pub(crate) fn stored(scanned: &Scanned) -> Span {

@@ -1,6 +1,6 @@
 //! Every kind of YAML file reports a mistake in one line for its author.
 
-use spandrel_model::otlp::RulesFile;
+use spandrel_model::edits::RulesFile;
 use spandrel_model::policy::PolicySet;
 use spandrel_model::settings::{ClusterSetting, SpanLinks};
 use spandrel_model::tenancy::{LimitsFile, SignIn};

@@ -133,7 +133,7 @@ fn traces(head: &Head, objects: &Objects) -> BTreeMap<TraceId, Vec<Vec<u8>>> {
         assert_eq!(summaries.len(), page.fragments.len());
         for (fragment, its) in page.fragments.iter().zip(summaries) {
             let mut expected = summary(fragment.head.received_at.0, id.bucket.0, &id.tenant);
-            // Only archives of 0.2 have no vocabulary.
+            // Only early archives have no vocabulary.
             expected.omits_nested = head.vocabulary_request().is_none();
             assert_eq!(its, expected);
             assert!(head.parts[part].trace_starts.contains(&its.start));

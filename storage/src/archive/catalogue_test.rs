@@ -270,7 +270,7 @@ fn check_generated(catalogue: &Catalogue, parts: u64, kept: Range<u32>) {
     }
 }
 
-/// 0.2 had each id in its database, and again in a directory.
+/// Format 1 had each id in its database, and again in a directory.
 #[test]
 fn an_id_takes_about_four_bytes_and_they_go_with_its_hour() {
     for parts in [10, 40] {
@@ -332,7 +332,7 @@ fn install(format: u32, disk: &SimulatedDisk) {
     }
 }
 
-/// The release 0.2 has written the first golden catalogue: one hour with three archives, which have the trace ids 1 to 60.
+/// The golden catalogue of format 1: one hour with three archives, which have the trace ids 1 to 60.
 fn check_golden(catalogue: &Catalogue) {
     let hours = catalogue.hours();
     let spans = hours.values().map(|hour| hour.totals.spans);

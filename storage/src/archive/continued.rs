@@ -1,5 +1,5 @@
 //! The list of the traces that an archive continues: those that are divided or reweighed. It lies before the first page,
-//! where 0.2 neither writes nor reads anything, and is absent if there are none.
+//! and is absent if there are none.
 
 use spandrel_model::varint::put_varint;
 

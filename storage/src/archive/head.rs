@@ -57,8 +57,8 @@ pub struct Part {
     pub raw_bytes: u64,
     /// Bounds of the starts of its spans.
     pub span_starts: RangeInclusive<UnixNanos>,
-    /// Bounds of the starts in its summaries, or of its spans if it has no summary. Up to 0.2 these
-    /// were the starts that the verdicts knew, so a trace may start up to `longest_nanos` earlier.
+    /// Bounds of the starts in its summaries, or of its spans if it has no summary. In early archives these
+    /// are the starts that the verdicts knew, so a trace may start up to `longest_nanos` earlier.
     pub trace_starts: RangeInclusive<UnixNanos>,
     /// The latest end in its summaries.
     pub latest_end: UnixNanos,
@@ -375,8 +375,7 @@ impl Head {
         joined(requests, most_bytes)
     }
 
-    /// The request for the archive's [`Vocabulary`](super::Vocabulary). It lies between the pages and the summaries, where
-    /// 0.2 neither writes nor reads anything.
+    /// The request for the archive's [`Vocabulary`](super::Vocabulary). It lies between the pages and the summaries.
     #[must_use]
     pub fn vocabulary_request(&self) -> Option<Request> {
         let last = self.parts.last()?.page;

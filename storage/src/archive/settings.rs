@@ -1,7 +1,7 @@
 //! The object `settings`: all that a new cluster needs beside the archives. It has no token and no secret of the cluster.
 
+use spandrel_model::edits::AttributeRule;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::AttributeRule;
 use spandrel_model::varint::put_varint;
 
 use super::codec::{self, Format};

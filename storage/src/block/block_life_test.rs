@@ -287,7 +287,12 @@ pub(crate) fn damage_first_page(disk: &SimulatedDisk) {
     let database = redb::Builder::new().create_with_backend(backend).unwrap();
     let read = database.begin_read().unwrap();
     let chunks = read.open_table(schema::CHUNKS).unwrap();
-    let mut bytes = chunks.get((0, 1, 0)).unwrap().unwrap().value().to_vec();
+    let mut bytes = chunks
+        .get_owned((0, 1, 0))
+        .unwrap()
+        .unwrap()
+        .value()
+        .to_vec();
     let middle = bytes.len() - 20;
     bytes[middle] ^= 1;
     let transaction = database.begin_write().unwrap();

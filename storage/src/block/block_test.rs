@@ -394,7 +394,7 @@ fn a_corrupt_batch_of_summaries_does_not_affect_others() {
     let database = redb::Builder::new().create_with_backend(backend).unwrap();
     let read = database.begin_read().unwrap();
     let batches = read.open_table(schema::SUMMARIES).unwrap();
-    let mut bytes = batches.get(11).unwrap().unwrap().value().to_vec();
+    let mut bytes = batches.get_owned(11).unwrap().unwrap().value().to_vec();
     bytes[20] ^= 1;
     let transaction = database.begin_write().unwrap();
     transaction

@@ -14,10 +14,10 @@ use super::store::BlockStore;
 use super::write::commit;
 use crate::wire::Wire;
 
-/// Tenant and trace to a [`ContinuedTrace`] with a checksum. Blocks of 0.2 lack it.
+/// Tenant and trace to a [`ContinuedTrace`] with a checksum. Early blocks lack it.
 pub(crate) const CONTINUED: TableDefinition<'_, (&str, &[u8; 16]), &[u8]> =
     TableDefinition::new("continued");
-/// The key of a row of [`META`] which says that the list is whole. Blocks of 0.2 get it once they are examined.
+/// The key of a row of [`META`] which says that the list is whole. Early blocks get it once they are examined.
 pub(crate) const LISTED_KEY: &str = "continued";
 /// The value of that row: the version of the list.
 const LIST_VERSION: &[u8] = &[1];
@@ -143,7 +143,7 @@ impl BlockStore {
             let row = self
                 .view(bucket)?
                 .table(CONTINUED)?
-                .get((tenant.as_str(), &trace.0))?;
+                .get_owned((tenant.as_str(), &trace.0))?;
             Ok(row.and_then(|row| ContinuedTrace::of_row(row.value())))
         })
     }
@@ -154,12 +154,12 @@ impl BlockStore {
     /// When the block cannot be read.
     pub fn has_listed_continued(&self, bucket: Bucket) -> Result<bool, BlockError> {
         panic_as_damage(|| {
-            let row = self.view(bucket)?.table(META)?.get(LISTED_KEY)?;
+            let row = self.view(bucket)?.table(META)?.get_owned(LISTED_KEY)?;
             Ok(row.is_some_and(|row| row.value() == LIST_VERSION))
         })
     }
 
-    /// Notes that the list of a block of 0.2 is whole.
+    /// Notes that the list of an early block is whole.
     ///
     /// # Errors
     /// As [`Self::commit`].
@@ -189,8 +189,8 @@ impl BlockStore {
     pub(super) fn may_have_divided(&self, file: &BlockFile) -> bool {
         let read = || {
             let view = file.view(&self.open)?;
-            // The list of a block of 0.2 is not whole yet, so the answer must not be remembered.
-            let listed = view.table(META)?.get(LISTED_KEY)?;
+            // The list of an early block is not whole yet, so the answer must not be remembered.
+            let listed = view.table(META)?.get_owned(LISTED_KEY)?;
             listed.ok_or_else(|| corrupt("continued traces"))?;
             let table = match view.transaction.open_table(CONTINUED) {
                 Err(TableError::TableDoesNotExist(_)) => return Ok(false),

@@ -78,7 +78,7 @@ impl View {
     }
 
     pub(crate) fn meta(&self) -> Result<Meta, BlockError> {
-        let row = self.table(META)?.get(META_KEY)?;
+        let row = self.table(META)?.get_owned(META_KEY)?;
         row.and_then(|row| Meta::decode(row.value()))
             .ok_or_else(|| corrupt("counters"))
     }

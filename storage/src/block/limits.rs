@@ -9,8 +9,7 @@ pub const FILTER_ROW_BYTES: usize = 62 * 64;
 /// Most locators in a leaf page of redb (4 KiB): each has a key of 28 bytes, a value of at least five, and an end
 /// offset.
 pub const LEAF_LOCATORS: usize = 4_096 / 37;
-/// Locators from which a table costs more than runs: a commit of 500 traces then writes 2.9 KB for each (measured). Smaller
-/// blocks keep the table, so a quiet cluster can still go back to 0.2.
+/// Locators from which a table costs more than runs: a commit of 500 traces then writes 2.9 KB for each (measured).
 pub const TABLE_LOCATORS: u64 = 32_768;
 /// Most bytes of a chunk of a run of locators: with its key it just fits redb's page of 4 KiB.
 pub const LOCATOR_CHUNK_BYTES: usize = 4_050;

@@ -21,7 +21,7 @@ pub mod limits;
 mod locators;
 mod losses;
 mod markers;
-mod nested_keys;
+mod migrate;
 mod open_files;
 mod read;
 mod schema;

@@ -18,11 +18,11 @@ pub(crate) const CHUNKS: TableDefinition<'_, (u16, u64, u32), &[u8]> =
 /// (tenant, page) to (spans, bytes, earliest start, latest start).
 pub(crate) const PAGES: TableDefinition<'_, (u16, u64), (u32, u32, u64, u64)> =
     TableDefinition::new("pages");
-/// (tenant, page) to the bounds of its durations and numbers. Blocks of 0.1 lack this table and the next.
+/// (tenant, page) to the bounds of its durations and numbers. Early blocks lack this table and the next.
 pub(crate) const BOUNDS: TableDefinition<'_, (u16, u64), &[u8]> = TableDefinition::new("bounds");
 /// (tenant, first page) to a last page, and the attribute keys of the tenant's pages from the first to the last.
 pub(crate) const KEYS: TableDefinition<'_, (u16, u64), &[u8]> = TableDefinition::new("keys");
-/// (tenant, page times 65,536 plus a number) to a part of the page's sums. Blocks of 0.2 lack this table.
+/// (tenant, page times 65,536 plus a number) to a part of the page's sums. Early blocks lack this table.
 pub(crate) const SUMS: TableDefinition<'_, (u16, u64), &[u8]> = TableDefinition::new("sums");
 /// Tenant and hash to a resource and scope.
 pub(crate) const RESOURCES: TableDefinition<'_, &[u8; 18], &[u8]> =

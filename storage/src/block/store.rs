@@ -17,7 +17,7 @@ use super::error::{BlockError, panic_as_damage};
 use super::file::{BlockFile, Residency, View};
 use super::filter::{tenant_seed, trace_hash};
 use super::limits::{COLUMN_CACHE_BYTES, SUMMARY_CACHE_BYTES};
-use super::locators::{Changes, Locators};
+use super::locators::Changes;
 use super::losses::{Unopenable, bucket_set_aside};
 use super::markers::{Marker, Markers};
 use super::open_files::{OpenFiles, Purpose, TEMPORARY_SUFFIX};
@@ -117,8 +117,6 @@ pub struct BlockStore {
     pub(super) blocks: RwLock<Blocks>,
     /// See [`Self::use_runs_from`].
     runs_from: AtomicU64,
-    /// See [`Self::largest_table`].
-    largest_table: AtomicU64,
 }
 
 impl BlockStore {
@@ -146,8 +144,7 @@ impl BlockStore {
             dir: dir.to_owned(),
             options,
             blocks: RwLock::default(),
-            runs_from: AtomicU64::new(u64::MAX),
-            largest_table: AtomicU64::new(0),
+            runs_from: AtomicU64::new(super::limits::TABLE_LOCATORS),
         };
         let mut blocks = Blocks::default();
         for path in store.disk.list(dir)? {
@@ -185,15 +182,9 @@ impl BlockStore {
         Ok(store)
     }
 
-    /// From now on, a block changes to runs of locators once it has so many. Spandrel 0.2 cannot read such a block.
+    /// Lowers the number of locators at which a block changes to runs, for tests and the simulation.
     pub fn use_runs_from(&self, locators: u64) {
         self.runs_from.fetch_min(locators, Ordering::Relaxed);
-    }
-
-    /// The most locators that a table had when it was written to, since the store was opened.
-    #[must_use]
-    pub fn largest_table(&self) -> u64 {
-        self.largest_table.load(Ordering::Relaxed)
     }
 
     /// Stores changes of the locators of a view, in the next transaction after it.
@@ -204,10 +195,6 @@ impl BlockStore {
         changes: &Changes,
     ) -> Result<(), BlockError> {
         let locators = view.locators()?;
-        if matches!(locators, Locators::Table(_)) {
-            self.largest_table
-                .fetch_max(locators.count()?, Ordering::Relaxed);
-        }
         let runs_from = self.runs_from.load(Ordering::Relaxed);
         let changed = locators.change(transaction, changes, runs_from);
         // A view that outlived the commit would keep the pages that it frees from being used again.

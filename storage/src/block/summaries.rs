@@ -16,18 +16,18 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::limits::{MAX_SUMMARY_BATCH_BYTES, SUMMARY_BATCH};
 use crate::wire::{Wire, put_bytes};
 
-/// The version of a batch without added keys, which Spandrel 0.1 can read.
+/// The version of a batch without added keys.
 const VERSION_1: u8 = 1;
-/// The version of a batch with added keys. Keys can be added only once all nodes can read it.
+/// The version of a batch with added keys.
 const VERSION_2: u8 = 2;
 const LEVEL: i32 = 1;
 const HAS_ROOT: u8 = 1;
 const TRUNCATED: u8 = 2;
-/// Set when the root has no parent. Older versions do not write this flag, and ignore it.
+/// Set when the root has no parent. Early summaries lack it.
 const PARENTLESS_ROOT: u8 = 4;
 /// Set when the summary ends with the number of its set of added keys.
 const HAS_ADDED_KEYS: u8 = 8;
-/// Set when the standard keys are listed for events, links and scopes too. 0.2 does not write this flag, and ignores it.
+/// Set when the standard keys are listed for events, links and scopes too. Early summaries lack it.
 const LISTS_NESTED: u8 = 16;
 
 /// Numbers values in the order of their first occurrence.
@@ -68,7 +68,7 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
         body.extend_from_slice(&summary.trace_id.0);
         put_varint(&mut body, summary.fragment.0);
         put_varint(&mut body, delta(before, summary.start.0));
-        // Up to 0.2 the first time was the start that the verdict knew, and this the way from there to the true one.
+        // In early summaries the first time is the start that the verdict knew, and this the way from there to the true one.
         put_varint(&mut body, delta(summary.start.0, summary.start.0));
         put_varint(&mut body, delta(summary.start.0, summary.end.0));
         before = summary.start.0;

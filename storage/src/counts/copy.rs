@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use redb::ReadableTable;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::services::Minute;
 

@@ -11,7 +11,7 @@
 
 mod copy;
 mod expire;
-mod extension;
+mod migrate;
 mod origin;
 mod read;
 mod save;

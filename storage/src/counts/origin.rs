@@ -4,12 +4,12 @@ use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{NewOrigin, extension};
+use super::{NewOrigin, migrate};
 use crate::limits::MAX_COUNT_GAPS;
 use crate::wire::Wire;
 
 /// The first bytes of the record: its type, and the version of its format.
-const TAG: [u8; 2] = [b'O', 1];
+const TAG: [u8; 2] = [b'O', 3];
 /// Smallest gap in bytes.
 const MIN_GAP_BYTES: usize = 4;
 
@@ -27,7 +27,7 @@ pub enum GapCause {
     OldVersion = 3,
     /// The node was removed without a clean stop.
     Removed = 4,
-    /// The node has counted late spans without the earlier ones of their traces. 0.2 reads it as `Disk`.
+    /// The node has counted late spans without the earlier ones of their traces.
     Unread = 5,
 }
 
@@ -116,19 +116,11 @@ impl Origin {
             put_varint(&mut out, number);
         }
         for gap in &self.gaps {
-            out.push(if gap.cause == GapCause::Unread {
-                GapCause::Disk
-            } else {
-                gap.cause
-            } as u8);
+            out.push(gap.cause as u8);
             for number in [gap.node.0, gap.from.0, gap.to.0] {
                 put_varint(&mut out, number);
             }
         }
-        let unread = (0..)
-            .zip(&self.gaps)
-            .filter_map(|(place, gap)| (gap.cause == GapCause::Unread).then_some(place));
-        extension::put(&mut out, &Vec::from_iter(unread));
         out.extend_from_slice(&xxh3_64(&out).to_le_bytes());
         out
     }
@@ -137,7 +129,11 @@ impl Origin {
     #[must_use]
     pub fn decode(record: &[u8]) -> Option<Self> {
         let (content, checksum) = record.split_last_chunk()?;
-        let mut reader = Wire::new(content.strip_prefix(&TAG)?);
+        let mut reader = Wire::new(
+            content
+                .strip_prefix(&TAG)
+                .or(content.strip_prefix(&[TAG[0], migrate::VERSION]))?,
+        );
         if xxh3_64(content) != u64::from_le_bytes(*checksum) {
             return None;
         }
@@ -147,7 +143,7 @@ impl Origin {
         let boot = reader.fitting_varint()?;
         let gaps = (0..reader.count(MIN_GAP_BYTES)?).map(|_| read_gap(&mut reader));
         let mut gaps: Vec<Gap> = gaps.collect::<Option<_>>()?;
-        for place in extension::read(&mut reader)? {
+        for place in migrate::added_numbers(&mut reader)? {
             gaps.get_mut(usize::try_from(place).ok()?)?.cause = GapCause::Unread;
         }
         Some(Self {
@@ -170,43 +166,11 @@ fn read_gap(reader: &mut Wire<'_>) -> Option<Gap> {
             2 => GapCause::Disk,
             3 => GapCause::OldVersion,
             4 => GapCause::Removed,
+            5 => GapCause::Unread,
             _ => return None,
         },
         node: NodeId(reader.fitting_varint()?),
         from: UnixNanos(reader.fitting_varint()?),
         to: UnixNanos(reader.fitting_varint()?),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unread_history_is_a_gap_of_the_disk_for_0_2() {
-        let with = |cause| {
-            let gap = |cause| Gap {
-                node: NodeId(1),
-                from: UnixNanos(2),
-                to: UnixNanos(3),
-                cause,
-            };
-            let gaps = vec![gap(GapCause::Crashed), gap(cause)];
-            Origin {
-                node: NodeId(1),
-                began: UnixNanos(1),
-                has_past: false,
-                saved_at: UnixNanos(4),
-                is_closed: false,
-                boot: 1,
-                gaps,
-            }
-        };
-        let [new, released] = [GapCause::Unread, GapCause::Disk].map(|cause| with(cause).encode());
-        assert_eq!(
-            new[..new.len() - 8],
-            [&released[..released.len() - 8], &[2, 1, 1]].concat()
-        );
-        assert_eq!(Origin::decode(&new), Some(with(GapCause::Unread)));
-    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use redb::ReadableTable;
 use spandrel_model::ids::TenantId;
 use spandrel_model::services::{CountRange, Minute, Subject};
 

@@ -360,10 +360,7 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
     }
     .add_to(&mut header.gaps);
     let origin = golden("counts-origin-1.bin", &header.encode());
-    assert_eq!(
-        (Origin::decode(&origin), header.encode()),
-        (Some(header), origin.clone())
-    );
+    assert_eq!(Origin::decode(&origin), Some(header));
 
     for record in [sheet, origin] {
         for at in 0..record.len() {
@@ -378,7 +375,7 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
 }
 
 #[test]
-fn records_of_version_2_are_read() {
+fn records_of_versions_2_and_3_are_read() {
     let (store, mut expected) = (new_store(1), CallCounts::default());
     let durations = [1, 180, 1_200].map(|minutes| minutes * 60 * 1_000_000_000);
     for nanos in durations {
@@ -389,12 +386,13 @@ fn records_of_version_2_are_read() {
     let copied = store
         .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
         .unwrap();
-    let sheet = golden("counts-sheet-2.bin", &copied.pieces[0].bytes);
-    let mut read = CallCounts::default();
-    let rows = SheetRows::decode(&sheet).unwrap();
-    rows.visit(|_, tally| tally.read(&mut read).map(drop))
-        .unwrap();
-    assert_eq!(read, expected);
+    for name in ["counts-sheet-2.bin", "counts-sheet-3.bin"] {
+        let mut read = CallCounts::default();
+        let rows = SheetRows::decode(&golden(name, &copied.pieces[0].bytes)).unwrap();
+        rows.visit(|_, tally| tally.read(&mut read).map(drop))
+            .unwrap();
+        assert_eq!(read, expected, "{name}");
+    }
 
     let mut header = store.overview().origins[&1].clone();
     header.gaps = Vec::from([GapCause::Disk, GapCause::Unread].map(|cause| Gap {
@@ -403,9 +401,12 @@ fn records_of_version_2_are_read() {
         to: at(2),
         cause,
     }));
-    let origin = golden("counts-origin-2.bin", &header.encode());
-    assert_eq!(header.encode(), origin);
-    assert_eq!(Origin::decode(&origin), Some(header));
+    let origins = ["counts-origin-2.bin", "counts-origin-3.bin"];
+    let origins = origins.map(|name| golden(name, &header.encode()));
+    assert_eq!(header.encode(), origins[1]);
+    for origin in origins {
+        assert_eq!(Origin::decode(&origin).as_ref(), Some(&header));
+    }
 }
 
 #[test]

@@ -5,9 +5,9 @@
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use redb::StorageBackend;
 use rustix::io::Errno;
 
+use super::DiskFile;
 use crate::limits::MAX_BAD_SECTORS;
 
 /// Bytes that a disk reads as a unit.
@@ -25,12 +25,7 @@ pub(super) struct BadSectors(AtomicU32);
 
 impl BadSectors {
     /// Reads from a file; unreadable sectors become zeros.
-    pub(super) fn read(
-        &self,
-        file: &dyn StorageBackend,
-        offset: u64,
-        out: &mut [u8],
-    ) -> io::Result<()> {
+    pub(super) fn read(&self, file: &dyn DiskFile, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let read = file.read(offset, out);
         if read.is_ok() {
             return read;
@@ -44,7 +39,7 @@ impl BadSectors {
 
     fn read_by_sector(
         &self,
-        file: &dyn StorageBackend,
+        file: &dyn DiskFile,
         mut offset: u64,
         mut out: &mut [u8],
     ) -> io::Result<()> {

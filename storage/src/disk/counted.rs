@@ -4,10 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::StorageBackend;
-
 use super::write_errors::{ReportErrors, Store, WriteErrors};
-use super::{Disk, MappedFile, Space};
+use super::{Disk, DiskFile, MappedFile, Space};
 
 /// Wraps another disk, and counts each failed change of a file or directory for its [`Store`]. The count is in a file
 /// before the caller sees the error, so it is complete even if the caller then stops the process.
@@ -34,7 +32,7 @@ impl CountedDisk {
         result.inspect_err(|_| self.errors.count(Store::of(&self.data_dir, path)))
     }
 
-    fn handle(&self, path: &Path, file: Box<dyn StorageBackend>) -> Box<dyn StorageBackend> {
+    fn handle(&self, path: &Path, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         Box::new(CountedFile {
             file,
             store: Store::of(&self.data_dir, path),
@@ -45,12 +43,12 @@ impl CountedDisk {
 
 /// [`Disk::write_atomically`] uses the methods below, so its errors are counted too.
 impl Disk for CountedDisk {
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = self.counted(path, self.inner.create(path))?;
         Ok(self.handle(path, file))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         Ok(self.handle(path, self.inner.open(path)?))
     }
 
@@ -105,7 +103,7 @@ impl Disk for CountedDisk {
 
 #[derive(Debug)]
 struct CountedFile {
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn DiskFile>,
     store: Store,
     errors: Arc<WriteErrors>,
 }
@@ -116,7 +114,7 @@ impl CountedFile {
     }
 }
 
-impl StorageBackend for CountedFile {
+impl DiskFile for CountedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

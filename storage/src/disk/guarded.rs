@@ -23,10 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
 
 use super::bad_sectors::BadSectors;
-use super::{Disk, MappedFile, Space};
+use super::{Disk, DiskFile, MappedFile, Space};
 use crate::limits::{REWRITE_CHUNK_BYTES, SUSPICION_FILE_BYTES};
 
 /// The name of the list in the data directory. It contains paths relative to that directory, one per line, then
@@ -80,7 +79,7 @@ struct Shared {
 /// The open list of failed syncs. Bytes up to `used` are written.
 #[derive(Debug)]
 struct List {
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn DiskFile>,
     used: usize,
 }
 
@@ -146,7 +145,7 @@ impl GuardedDisk {
 }
 
 /// Creates or clears the list and allocates its whole size.
-fn blank_list(inner: &dyn Disk, path: &Path, exists: bool) -> io::Result<Box<dyn StorageBackend>> {
+fn blank_list(inner: &dyn Disk, path: &Path, exists: bool) -> io::Result<Box<dyn DiskFile>> {
     let file = if exists {
         inner.open(path)?
     } else {
@@ -200,7 +199,7 @@ fn rewrite_path(inner: &dyn Disk, path: &Path) -> Result<(), GuardError> {
     written.map_err(failed("recover from a failed sync of", path))
 }
 
-fn rewrite(file: &dyn StorageBackend) -> io::Result<()> {
+fn rewrite(file: &dyn DiskFile) -> io::Result<()> {
     let len = file.len()?;
     // Set the length too: the failed sync may have lost a change of it.
     file.set_len(len)?;
@@ -276,11 +275,7 @@ impl Shared {
         Err(error)
     }
 
-    fn handle(
-        self: &Arc<Self>,
-        path: &Path,
-        file: Box<dyn StorageBackend>,
-    ) -> Box<dyn StorageBackend> {
+    fn handle(self: &Arc<Self>, path: &Path, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         let name = Arc::new(Mutex::new(path.to_owned()));
         let mut names = self.names.lock();
         names.retain(|name| name.strong_count() > 0);
@@ -308,11 +303,11 @@ impl Shared {
 struct Handle {
     shared: Arc<Shared>,
     name: Arc<Mutex<PathBuf>>,
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn DiskFile>,
     bad_sectors: BadSectors,
 }
 
-impl StorageBackend for Handle {
+impl DiskFile for Handle {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
@@ -345,12 +340,12 @@ impl StorageBackend for Handle {
 
 /// [`Disk::write_atomically`] uses the methods below, so its syncs are watched too.
 impl Disk for GuardedDisk {
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = self.shared.inner.create(path)?;
         Ok(self.shared.handle(path, file))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = self.shared.inner.open(path)?;
         Ok(self.shared.handle(path, file))
     }

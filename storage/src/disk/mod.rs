@@ -7,12 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::StorageBackend;
-
 use crate::limits::REWRITE_CHUNK_BYTES;
 
 mod bad_sectors;
 mod counted;
+mod file;
 mod guarded;
 mod real;
 mod simulated;
@@ -21,6 +20,7 @@ mod write_errors;
 
 pub(crate) use bad_sectors::is_unreadable;
 pub use counted::CountedDisk;
+pub use file::{Backend, DiskFile};
 pub use guarded::{GuardError, GuardedDisk};
 pub use real::RealDisk;
 pub use simulated::{DiskImage, SimulatedDisk};
@@ -51,13 +51,13 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     /// Any error of the system.
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>>;
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
 
     /// Opens an existing file for random access.
     ///
     /// # Errors
     /// `NotFound` when it does not exist.
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>>;
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
 
     /// Reads a whole small file.
     ///
@@ -165,35 +165,5 @@ fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
-    }
-}
-
-/// A boxed backend with a known size, which redb's builder requires.
-#[derive(Debug)]
-pub struct Backend(pub Box<dyn StorageBackend>);
-
-impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
-    }
-
-    fn close(&self) -> io::Result<()> {
-        self.0.close()
     }
 }

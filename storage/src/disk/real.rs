@@ -2,16 +2,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::StorageBackend;
-use redb::backends::FileBackend;
 use tantivy::directory::error::OpenReadError;
 use tantivy::directory::{Directory, MmapDirectory};
 
-use super::{Disk, MappedFile, Space, parent};
+use super::{Disk, DiskFile, MappedFile, Space, parent};
 
 /// Unit of `st_blocks` in bytes, fixed by POSIX.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -24,39 +22,35 @@ const LARGE_FILE_BYTES: u64 = 64 << 20;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
-/// An open file that is closed without waiting; see [`LARGE_FILE_BYTES`]. It has a backend until it is dropped.
+/// An open file that is closed without waiting; see [`LARGE_FILE_BYTES`]. It has a file until it is dropped.
 #[derive(Debug)]
-struct RealFile(Option<FileBackend>);
+struct RealFile(Option<File>);
 
 impl RealFile {
-    fn backend(&self) -> io::Result<&FileBackend> {
+    fn file(&self) -> io::Result<&File> {
         self.0.as_ref().ok_or(io::ErrorKind::NotFound.into())
     }
 }
 
-impl StorageBackend for RealFile {
+impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
-        self.backend()?.len()
+        Ok(self.file()?.metadata()?.len())
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.backend()?.read(offset, out)
+        self.file()?.read_exact_at(out, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.backend()?.set_len(len)
+        self.file()?.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.backend()?.sync_data()
+        self.file()?.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.backend()?.write(offset, data)
-    }
-
-    fn close(&self) -> io::Result<()> {
-        self.backend()?.close()
+        self.file()?.write_all_at(data, offset)
     }
 }
 
@@ -70,11 +64,6 @@ impl Drop for RealFile {
     }
 }
 
-fn backend(file: File) -> io::Result<Box<dyn StorageBackend>> {
-    let backend = FileBackend::new(file).map_err(io::Error::other)?;
-    Ok(Box::new(RealFile(Some(backend))))
-}
-
 fn default_if_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
@@ -83,18 +72,19 @@ fn default_if_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
 }
 
 impl Disk for RealDisk {
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(true)
             .open(path)?;
-        backend(file)
+        Ok(Box::new(RealFile(Some(file))))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
-        backend(OpenOptions::new().read(true).write(true).open(path)?)
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        Ok(Box::new(RealFile(Some(file))))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -121,7 +111,7 @@ impl Disk for RealDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         // The handle outlives the name, so it is the one that frees the room.
         let is_large = fs::metadata(path).is_ok_and(|data| data.len() >= LARGE_FILE_BYTES);
-        let _handle = is_large.then(|| File::open(path).and_then(backend));
+        let _handle = is_large.then(|| File::open(path).map(|file| RealFile(Some(file))));
         default_if_missing(fs::remove_file(path))
     }
 

@@ -14,10 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use redb::StorageBackend;
 
 use super::simulated_file::{Inode, Numbers};
-use super::{Disk, MappedFile, Space};
+use super::{Disk, DiskFile, MappedFile, Space};
 
 /// Allocated size is a multiple of this.
 const PAGE_BYTES: u64 = 4_096;
@@ -364,7 +363,7 @@ impl Handle {
     }
 }
 
-impl StorageBackend for Handle {
+impl DiskFile for Handle {
     fn len(&self) -> io::Result<u64> {
         let _state = self.check_open()?;
         Ok(self.file.lock().len())
@@ -407,7 +406,7 @@ impl StorageBackend for Handle {
 }
 
 impl Disk for SimulatedDisk {
-    fn create(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.state.lock();
         state.spend()?;
         let file = match state.names.get(path) {
@@ -429,7 +428,7 @@ impl Disk for SimulatedDisk {
         }))
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let state = self.state.lock();
         if state.dirs.contains(path) {
             return Err(ErrorKind::IsADirectory.into());

@@ -448,7 +448,7 @@ fn a_segment_has_all_terms_although_their_table_overflows() {
     }
 }
 
-/// Spandrel 0.1 has written these files.
+/// These files have a manifest of version 1.
 #[test]
 fn the_index_of_an_earlier_release_is_built_again_without_an_alarm() {
     let dir = tempfile::tempdir().unwrap();

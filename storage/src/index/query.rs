@@ -1,10 +1,11 @@
 //! Translates the conditions of a search to terms, and determines which of them the index answers exactly.
 
-use spandrel_model::added_keys::{is_decided_by_list, is_standard};
+use spandrel_model::added_keys::is_standard;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::TenantId;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::TagCondition;
+use spandrel_model::search::is_decided_by_list;
 use spandrel_model::search_plan::SearchPlan;
 
 use super::schema::may_be_cut;

@@ -7,7 +7,7 @@ use redb::{Builder, Database, Durability, ReadTransaction, ReadableDatabase, Wri
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::JournalError;
-use crate::disk::{Backend, Disk};
+use crate::disk::{Backend, Disk, DiskFile};
 use crate::guard;
 
 /// Version of the small blobs that [`seal_blob`] writes.
@@ -74,7 +74,7 @@ pub(crate) fn panic_as_damage<T>(
 
 /// Opens a database file, repairing it after a crash, or creates a database in an empty file.
 pub(crate) fn open_database(
-    backend: io::Result<Box<dyn redb::StorageBackend>>,
+    backend: io::Result<Box<dyn DiskFile>>,
     cache_bytes: usize,
 ) -> Result<Database, StoreError> {
     let backend = backend.map_err(redb::Error::Io)?;
@@ -87,7 +87,7 @@ pub(crate) fn open_database(
 
 /// Whether a database file was closed cleanly, which means that its newest commit is complete. Call this before
 /// opening the file, which changes the flag.
-pub(crate) fn was_closed(file: &dyn redb::StorageBackend) -> bool {
+pub(crate) fn was_closed(file: &dyn DiskFile) -> bool {
     let mut header = [0; REDB_FLAGS + 1];
     let read = file.read(0, &mut header);
     let flags = header.last().copied().unwrap_or(REDB_RECOVERY_REQUIRED);

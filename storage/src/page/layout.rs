@@ -6,17 +6,18 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use zstd::bulk::Compressor;
 
 use super::error::{PageError, corrupt};
-use super::field::{AS_SENT, FIRST_ATTRIBUTE, FRAGMENTS, MARKS, Step, UNKNOWN, ValueKind};
+use super::field::{FIRST_ATTRIBUTE, FRAGMENTS, MARKS, Step, ValueKind};
 use super::limits::{
     GROUP_TARGET_BYTES, MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES, MAX_GROUP_RAW_BYTES,
     MAX_HEAD_RAW_BYTES, MAX_PAGE_SPANS,
 };
-use super::version::PageVersion;
 use crate::wire::{Wire, put_bytes};
 
 /// Size of the prefix: magic number, version, lengths and checksum of the head.
 pub(crate) const PREFIX_BYTES: usize = 24;
 const MAGIC: [u8; 4] = *b"SPPG";
+/// Version 1 is the same without the steps for odd fields.
+const VERSION: u32 = 2;
 /// The part of the prefix that the checksum covers.
 const PREFIX_COVERED: usize = 16;
 
@@ -237,13 +238,7 @@ impl Head {
     }
 }
 
-/// The version in the prefix of a page; `None` when the prefix is malformed.
-pub(super) fn version_of(page: &[u8]) -> Option<PageVersion> {
-    Prefix::read(page).ok().map(|prefix| prefix.version)
-}
-
 struct Prefix {
-    version: PageVersion,
     stored_len: usize,
     raw_len: usize,
     checksum: u64,
@@ -257,9 +252,9 @@ impl Prefix {
         if magic != Some(MAGIC) {
             return Err(corrupt("magic number"));
         }
-        let Some(version) = version.and_then(PageVersion::from_number) else {
+        if !matches!(version, Some(1..=VERSION)) {
             return Err(corrupt("version"));
-        };
+        }
         let stored_len = wire.array().map(u32::from_le_bytes);
         let raw_len = wire.array().map(u32::from_le_bytes);
         let (Some(stored_len), Some(raw_len), Some(checksum)) = (stored_len, raw_len, wire.u64())
@@ -267,7 +262,6 @@ impl Prefix {
             return Err(corrupt("prefix"));
         };
         let prefix = Self {
-            version,
             stored_len: stored_len as usize,
             raw_len: raw_len as usize,
             checksum,
@@ -296,7 +290,6 @@ pub(crate) struct GroupWriter {
     columns: Vec<u8>,
     column_count: u64,
     opens_group: bool,
-    version: PageVersion,
 }
 
 impl Default for GroupWriter {
@@ -311,7 +304,6 @@ impl Default for GroupWriter {
             columns: Vec::new(),
             column_count: 0,
             opens_group: false,
-            version: PageVersion::RawSpans,
         }
     }
 }
@@ -319,9 +311,6 @@ impl Default for GroupWriter {
 impl GroupWriter {
     /// Adds the fixed column of a step.
     pub(crate) fn fixed(&mut self, step: Step, column: &[u8]) {
-        if matches!(step, UNKNOWN | AS_SENT) {
-            self.version = PageVersion::RawFields;
-        }
         self.begin_column(column.len());
         self.columns.push(u8::try_from(step).unwrap_or(u8::MAX));
         self.end_column(column);
@@ -399,7 +388,7 @@ impl GroupWriter {
         let compressed = zstd::bulk::compress(&head, LEVEL)?;
         let mut page = Vec::with_capacity(PREFIX_BYTES + compressed.len() + self.stored.len());
         page.extend_from_slice(&MAGIC);
-        page.extend_from_slice(&(self.version as u32).to_le_bytes());
+        page.extend_from_slice(&VERSION.to_le_bytes());
         for len in [compressed.len(), head.len()] {
             let len = u32::try_from(len).map_err(std::io::Error::other)?;
             page.extend_from_slice(&len.to_le_bytes());
@@ -426,7 +415,6 @@ impl GroupWriter {
         let last = head.groups.last()?;
         writer.stored = page.get(groups_at..last.offset + last.stored_len)?.to_vec();
         writer.opens_group = true;
-        writer.version = version_of(page)?;
         Some((writer, head.counts))
     }
 
@@ -478,7 +466,6 @@ impl GroupWriter {
             };
             put_varint(&mut writer.columns, len);
         }
-        writer.version = version_of(page)?;
         writer.write_page(head.counts).ok()
     }
 
@@ -496,7 +483,6 @@ impl GroupWriter {
         self.stored.clear();
         self.groups.clear();
         self.columns.clear();
-        self.version = PageVersion::RawSpans;
         (self.group_count, self.column_count, self.opens_group) = (0, 0, false);
     }
 }

@@ -1,7 +1,7 @@
 //! The marks of fragments: what a count of spans must know about each, so that it needs neither locator nor summaries.
 //!
 //! A mark holds only for the node that stores the page. So the column is added when a page is committed to a block, and
-//! pages between nodes lack it. Pages that Spandrel 0.1 wrote or merged lack it too.
+//! pages between nodes lack it. Early pages lack it too.
 
 use std::collections::BTreeMap;
 

@@ -23,7 +23,6 @@ mod search;
 mod shapes;
 mod sums;
 mod values;
-mod version;
 mod write;
 
 #[cfg(test)]
@@ -41,7 +40,6 @@ pub use read::rebuild::RebuiltSpan;
 pub use search::contexts::Contexts;
 pub use search::rows::PageRows;
 pub use sums::{PageSums, SumRows};
-pub use version::PageVersion;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 

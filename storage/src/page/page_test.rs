@@ -16,8 +16,6 @@ use super::testing::{
     Edit, OwnedContext, OwnedFragment, any_edit, contexts, edited, fragments, legal_edit,
 };
 use super::*;
-use crate::block::BlockWrite;
-use crate::block::block_test::write;
 
 fn encode(builder: &mut PageBuilder, fragments: &[OwnedFragment]) -> EncodedPage {
     let contexts = contexts();
@@ -198,14 +196,6 @@ proptest! {
     }
 
     #[test]
-    fn a_node_of_0_1_gets_the_same_spans_in_the_first_version(fragments in fragments(any_edit())) {
-        let pages = vec![encode(&mut PageBuilder::new(), &fragments)];
-        let write = BlockWrite { pages, ..write(5, "a", 0..1) }.up_to(PageVersion::RawSpans).unwrap();
-        prop_assert_eq!(write.pages[0].version(), PageVersion::RawSpans);
-        assert_rebuilt(&write.pages[0], fragments);
-    }
-
-    #[test]
     fn columns_have_the_values_of_messages_in_any_encoding(fragments in fragments(legal_edit())) {
         let page = encode(&mut PageBuilder::new(), &fragments);
         assert_columns(&page, fragments);
@@ -258,7 +248,7 @@ fn sample() -> (EncodedPage, Vec<OwnedFragment>) {
         };
         fragments.push(OwnedFragment { head, spans });
     }
-    let mut builder = PageBuilder::up_to(PageVersion::RawSpans);
+    let mut builder = PageBuilder::new();
     (encode(&mut builder, &fragments), fragments)
 }
 
@@ -329,7 +319,7 @@ fn each_changed_byte_is_detected() {
 
 /// The golden file is a page of version 1, which all later versions must read.
 #[test]
-fn the_golden_page_can_be_read_and_written() {
+fn the_golden_page_of_version_1_is_read() {
     let golden = include_bytes!("testdata/page_v1.bin");
     let (page, fragments) = sample();
     let stored = EncodedPage {
@@ -337,11 +327,6 @@ fn the_golden_page_can_be_read_and_written() {
         ..page.clone()
     };
     assert_rebuilt(&stored, fragments);
-    assert_eq!(
-        page.bytes,
-        golden.as_slice(),
-        "the encoder writes another form: is it a new version?"
-    );
 }
 
 fn has_raw_spans(page: &EncodedPage) -> bool {
@@ -361,14 +346,13 @@ fn the_golden_page_of_version_2_keeps_only_odd_fields_raw() {
     let mut page = encode(&mut PageBuilder::new(), &fragments);
     assert_eq!(page.bytes, include_bytes!("testdata/page_v2.bin")[..]);
     page.bytes = page.marked(&|_| FragmentMark::default()).unwrap();
-    assert_eq!(page.version(), PageVersion::RawFields);
     assert!(!has_raw_spans(&page));
     assert_rebuilt(&page, fragments);
 }
 
 /// A span that repeated a key was stored as raw bytes, which made every scan of its page several times slower.
 #[test]
-fn a_repeated_key_has_columns_of_the_first_version_up_to_the_limit() {
+fn a_repeated_key_has_columns_up_to_the_limit() {
     let head = sample().1[0].head;
     for times in [2, limits::MAX_KEY_COLUMNS, limits::MAX_KEY_COLUMNS + 1] {
         let mut span = sample_span(1, 1);
@@ -377,7 +361,6 @@ fn a_repeated_key_has_columns_of_the_first_version_up_to_the_limit() {
         let spans = vec![(0, span.encode_to_vec()); 2];
         let fragments = vec![OwnedFragment { head, spans }];
         let page = encode(&mut PageBuilder::new(), &fragments);
-        assert_eq!(page.version(), PageVersion::RawSpans);
         assert_eq!(has_raw_spans(&page), times > limits::MAX_KEY_COLUMNS);
         assert_rebuilt(&page, fragments);
     }

@@ -14,7 +14,7 @@ use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::varint::put_varint;
 
 use super::write::builder::FragmentHead;
-use crate::wire::{Field, Wire, put_bytes};
+use crate::wire::put_bytes;
 
 /// An owned resource and scope.
 #[derive(Debug, Clone, Default)]
@@ -220,16 +220,16 @@ pub(crate) fn any_edit() -> impl Strategy<Value = Edit> {
 
 /// Lets `write` append the length and the content of each field that has a length, given its number.
 fn rewritten(span: &[u8], write: impl Fn(u64, &[u8], &mut Vec<u8>)) -> Vec<u8> {
-    let (mut wire, mut out) = (Wire::new(span), Vec::new());
-    while !wire.is_empty() {
-        let start = wire.position();
-        match wire.field().unwrap() {
-            (number, Field::Bytes(content)) => {
-                out.push(span[start]);
-                write(number, content, &mut out);
-            }
-            _ => out.extend(&span[start..wire.position()]),
+    let (mut rest, mut out) = (span, Vec::new());
+    while !rest.is_empty() {
+        let (number, content, behind) = spandrel_model::otlp::split_field(rest).unwrap();
+        if let Some(content) = content {
+            out.push(rest[0]);
+            write(number.into(), content, &mut out);
+        } else {
+            out.extend(&rest[..rest.len() - behind.len()]);
         }
+        rest = behind;
     }
     out
 }

@@ -6,7 +6,6 @@ use super::hash::ValueHasher;
 use super::limits::{FILTER_BITS, MAX_FILTER_HASHES};
 use crate::bloom::Filter;
 use crate::page::{ValueKind, split_attribute};
-use crate::wire::{BYTES, Field, Wire};
 
 /// Names the hashes of a filter that is sent to other nodes. Increase it when they change, or when more attributes have
 /// one.
@@ -190,20 +189,8 @@ impl Message {
 /// is malformed. The bytes of a number are empty.
 #[inline]
 fn next_field(message: &[u8]) -> Option<(u64, &[u8], &[u8])> {
-    // Nearly all fields have a tag and a length of one byte.
-    if let [tag @ 0..0x80, len @ 0..0x80, rest @ ..] = message
-        && tag & 7 == BYTES
-        && let Some((content, behind)) = rest.split_at_checked(usize::from(*len))
-    {
-        return Some((u64::from(tag >> 3), content, behind));
-    }
-    let mut wire = Wire::new(message);
-    let (number, field) = wire.field()?;
-    let content = match field {
-        Field::Bytes(content) => content,
-        _ => &[],
-    };
-    Some((number, content, wire.rest()))
+    let (number, content, behind) = spandrel_model::otlp::split_field(message)?;
+    Some((number.into(), content.unwrap_or_default(), behind))
 }
 
 /// A Bloom filter over the hashes of a frame. The default one is that of a frame without values.

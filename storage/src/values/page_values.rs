@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use spandrel_model::otlp::{IndexRules, RawValue};
+use spandrel_model::edits::IndexRules;
+use spandrel_model::otlp::RawValue;
 use spandrel_model::tenancy::KeyState;
 
 use super::hash::{KeyHasher, ValueHasher};

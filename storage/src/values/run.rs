@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::StorageBackend;
 use spandrel_model::ids::Bucket;
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
@@ -20,6 +19,7 @@ use super::group::{Group, MAX_LOW_BITS, mask};
 use super::limits::{GROUP_ENTRIES_BITS, MAX_DESCRIPTION_BYTES};
 use super::lookup::Lookup;
 use super::omissions::{Omissions, TenantOmissions};
+use crate::disk::DiskFile;
 use crate::wire::Wire;
 
 const MAGIC: [u8; 8] = *b"SPDRLVAL";
@@ -280,7 +280,7 @@ impl Description {
 #[derive(Debug)]
 pub(super) enum OpenRun<'a> {
     Memory(&'a [u8]),
-    File(Arc<dyn StorageBackend>),
+    File(Arc<dyn DiskFile>),
     /// Some groups of an archive's run, by their numbers. It has no other bytes.
     Groups(&'a BTreeMap<u64, Bytes>),
 }

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
 use spandrel_model::ids::Bucket;
 
 use super::lookup::Lookup;
 use super::run::{Description, OpenRun, RunError};
 use crate::byte_cache::ByteCache;
-use crate::disk::{Disk, is_unreadable};
+use crate::disk::{Disk, DiskFile, is_unreadable};
 
 /// Extension of a run's file.
 pub(super) const RUN: &str = "run";
@@ -67,7 +66,7 @@ pub(super) struct RunFiles {
     pub(super) disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// By the number of the run; each has the size 1.
-    open: Mutex<ByteCache<u64, Arc<dyn StorageBackend>>>,
+    open: Mutex<ByteCache<u64, Arc<dyn DiskFile>>>,
 }
 
 impl RunFiles {
@@ -79,18 +78,18 @@ impl RunFiles {
         }
     }
 
-    fn file(&self, number: u64, path: &Path) -> io::Result<Arc<dyn StorageBackend>> {
+    fn file(&self, number: u64, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.open.lock().get(number) {
             return Ok(file);
         }
-        let file: Arc<dyn StorageBackend> = Arc::from(self.disk.open(path)?);
+        let file: Arc<dyn DiskFile> = Arc::from(self.disk.open(path)?);
         self.open.lock().insert(number, Arc::clone(&file), 1);
         Ok(file)
     }
 
     /// Opens the run in a file that was found at the start.
     pub(super) fn read(self: &Arc<Self>, path: PathBuf) -> Result<Run, RunError> {
-        let file: Arc<dyn StorageBackend> = Arc::from(self.disk.open(&path)?);
+        let file: Arc<dyn DiskFile> = Arc::from(self.disk.open(&path)?);
         let bytes = file.len()?;
         let description = Description::read(&OpenRun::File(file))?;
         Ok(self.run(description, path, bytes, true))
@@ -200,7 +199,7 @@ impl Run {
 /// Writes a file from its beginning to its end.
 #[derive(Debug)]
 pub(super) struct Appender {
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn DiskFile>,
     at: u64,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
-use spandrel_model::otlp::IndexRules;
+use spandrel_model::edits::IndexRules;
 use spandrel_model::tenancy::KeyState;
 
 use super::hash::ValueHasher;

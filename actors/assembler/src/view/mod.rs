@@ -6,11 +6,11 @@ mod survey;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::TraceExtent;
 use spandrel_model::predicate::{Answer, Predicate};
+use spandrel_model::search::is_decided_by_list;
 use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::summary::{RootSpan, SummaryDecision, TraceSummary};

@@ -163,37 +163,27 @@ impl CopyPlanner<'_> {
     }
 
     /// How many (bucket, shard, term) node `me` has yet to copy, for either reason.
-    pub fn count_left(&self, me: NodeId, is_older: &dyn Fn(NodeId) -> bool) -> usize {
-        let pieces = self.wanted_by(me, is_older);
+    pub fn count_left(&self, me: NodeId) -> usize {
+        let pieces = self.wanted_by(me);
         BTreeSet::from_iter(pieces.map(|(bucket, key, _)| (bucket, key))).len()
     }
 
-    fn wanted_by<'s>(
-        &'s self,
-        me: NodeId,
-        is_older: &'s dyn Fn(NodeId) -> bool,
-    ) -> impl Iterator<Item = Piece<'s>> {
-        self.lacking_on(me).chain(self.rest_of_cells(me, is_older))
+    fn wanted_by<'s>(&'s self, me: NodeId) -> impl Iterator<Item = Piece<'s>> {
+        self.lacking_on(me).chain(self.rest_of_cells(me))
     }
 
-    /// The next data that node `me` needs to hold a whole cell, because one node must count all terms of a cell. Nodes
-    /// of 0.2 (`is_older`) never make such copies, so none is expected of them.
+    /// The next data that node `me` needs to hold a whole cell, because one node must count all terms of a cell.
     pub fn next_cell_job(
         &self,
         me: NodeId,
         avoided: &dyn Fn(Bucket, NodeId) -> bool,
-        is_older: &dyn Fn(NodeId) -> bool,
     ) -> Option<CopyJob> {
-        self.first_job(self.rest_of_cells(me, is_older), avoided)
+        self.first_job(self.rest_of_cells(me), avoided)
     }
 
-    fn rest_of_cells<'s>(
-        &'s self,
-        me: NodeId,
-        is_older: &'s dyn Fn(NodeId) -> bool,
-    ) -> impl Iterator<Item = Piece<'s>> {
+    fn rest_of_cells<'s>(&'s self, me: NodeId) -> impl Iterator<Item = Piece<'s>> {
         let cells = self.split_cells();
-        let mine = cells.filter(move |cell| self.cell_takers(cell, is_older).contains(&me));
+        let mine = cells.filter(move |cell| self.cell_takers(cell).contains(&me));
         mine.flatten()
             .filter(move |(.., holders)| !holders.contains(&me))
     }
@@ -219,7 +209,7 @@ impl CopyPlanner<'_> {
 
     /// The nodes that should copy the rest of a cell: those that lack the fewest terms. A running term cannot be
     /// copied, so only its holders qualify.
-    fn cell_takers(&self, cell: &[Piece<'_>], is_older: &dyn Fn(NodeId) -> bool) -> Vec<NodeId> {
+    fn cell_takers(&self, cell: &[Piece<'_>]) -> Vec<NodeId> {
         let lacked = |node: NodeId| {
             cell.iter()
                 .filter(move |(.., holders)| !holders.contains(&node))
@@ -232,7 +222,7 @@ impl CopyPlanner<'_> {
             |(_, key, holders): &Piece<'_>| self.has_ended(*key) && holders.len() < MAX_COPIES;
         let ranks = self.takers().filter_map(|node| {
             let (bucket, key, _) = lacked(node).next()?;
-            (needed > 0 && lacked(node).all(can_copy) && !is_older(node))
+            (needed > 0 && lacked(node).all(can_copy))
                 .then(|| (lacked(node).count(), spread_hash(*bucket, *key, node), node))
         });
         let ranks: BTreeSet<_> = ranks.collect();
@@ -323,7 +313,7 @@ pub fn lacks_copy(state: &ClusterState, holders: &[NodeId]) -> bool {
 }
 
 /// How many cells some node has yet to complete by [`CopyPlanner::next_cell_job`].
-pub fn lacking_cells(state: &ClusterState, is_older: &dyn Fn(NodeId) -> bool) -> usize {
+pub fn lacking_cells(state: &ClusterState) -> usize {
     let planner = CopyPlanner {
         state,
         lost: &BTreeSet::new(),
@@ -331,7 +321,7 @@ pub fn lacking_cells(state: &ClusterState, is_older: &dyn Fn(NodeId) -> bool) ->
     };
     let cells = planner.split_cells();
     cells
-        .filter(|cell| !planner.cell_takers(cell, is_older).is_empty())
+        .filter(|cell| !planner.cell_takers(cell).is_empty())
         .count()
 }
 
@@ -537,27 +527,26 @@ mod tests {
     proptest! {
         /// Each term had enough copies, but no node had the whole hour of a join, so its series stayed too low.
         #[test]
-        fn cells_get_whole_holders_and_never_wait_for_an_older_node(
-            ended in proptest::collection::vec(any_holders(), 1..=4), is_running: bool, older in 0..=4u64,
+        fn cells_get_whole_holders(
+            ended in proptest::collection::vec(any_holders(), 1..=4), is_running: bool,
         ) {
             let mut state = state(&UP, &[]);
             let ended = (1..).zip(&ended).map(|(term, held)| (key(0, term), ids(held)));
             let running = is_running.then(|| (key(0, 5), ids(&[1, 2])));
             state.holders.insert(NOW, Arc::new(ended.chain(running).collect()));
-            let (lost, is_older) = (BTreeSet::new(), |node| node == NodeId(older));
+            let lost = BTreeSet::new();
             for me in (1..=4).cycle().take(64) {
-                if lacking(&state, &lost) + lacking_cells(&state, &is_older) == 0 { break; }
+                if lacking(&state, &lost) + lacking_cells(&state) == 0 { break; }
                 let planner = CopyPlanner { state: &state, lost: &lost, oldest: NOW };
-                let of_cell = planner.next_cell_job(NodeId(me), &|_, _| false, &is_older).filter(|_| me != older);
+                let of_cell = planner.next_cell_job(NodeId(me), &|_, _| false);
                 for key in job(&state, me).or(of_cell).into_iter().flat_map(|job| job.keys) {
                     prop_assert!(key.term < Term(5));
                     Arc::make_mut(state.holders.get_mut(&NOW).unwrap()).get_mut(&key).unwrap().push(NodeId(me));
                 }
             }
-            prop_assert_eq!(lacking(&state, &lost) + lacking_cells(&state, &is_older), 0);
+            prop_assert_eq!(lacking(&state, &lost) + lacking_cells(&state), 0);
             let whole = (1..=4).filter(|node| state.holders[&NOW].values().all(|it| it.contains(&NodeId(*node))));
-            let least = if is_running && [1, 2].contains(&older) { 1 } else { 2 };
-            prop_assert!(whole.count() >= least);
+            prop_assert!(whole.count() >= 2);
         }
 
         #[test]

@@ -1,9 +1,8 @@
 //! The current hour and the one before it are copied together, from one holder.
 //!
-//! Holders may divide a trace differently between two hours: nodes of 0.2 store a late span with its trace as long as that
-//! waits for its page, and so do all nodes with a repeated span. A node that took one hour from one holder, and the other from
-//! a second holder or from its own disk, could have the span in neither. Older hours need no such care, because their holders
-//! have compared them.
+//! Holders may divide a trace differently between two hours: a node stores a repeated span with its trace as long as that
+//! waits for its page. A node that took one hour from one holder, and the other from a second holder or from its own disk,
+//! could have the span in neither. Older hours need no such care, because their holders have compared them.
 
 use std::collections::BTreeSet;
 
@@ -32,19 +31,13 @@ pub fn paired_with(bucket: Bucket, now: Bucket) -> Option<Bucket> {
 
 impl CopyPlanner<'_> {
     /// The data that node `me` must fetch with a job during the hour `now`.
-    pub fn other_hour(
-        &self,
-        me: NodeId,
-        job: &CopyJob,
-        now: Bucket,
-        is_older: &dyn Fn(NodeId) -> bool,
-    ) -> Option<OtherHour> {
+    pub fn other_hour(&self, me: NodeId, job: &CopyJob, now: Bucket) -> Option<OtherHour> {
         let bucket = paired_with(job.bucket, now).filter(|it| *it >= self.oldest)?;
         let shards = BTreeSet::from_iter(job.keys.iter().map(|key| key.shard));
         let held = held_by(self.state, job.from, bucket).map(|(key, _)| key);
         let held = held.filter(|key| shards.contains(&key.shard) && self.has_ended(*key));
         let fetched = BTreeSet::from_iter(held.take(MAX_HOLDER_CHANGES));
-        let wanted = self.wanted_by(me, is_older);
+        let wanted = self.wanted_by(me);
         let lacking = wanted.filter(|(of, key, _)| *of == bucket && fetched.contains(key));
         let lacking = BTreeSet::from_iter(lacking.map(|(_, key, _)| key));
         let from = job.from;

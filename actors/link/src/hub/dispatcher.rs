@@ -126,9 +126,6 @@ impl Dispatcher {
             reply.send(Answer::Done(Bytes::new()));
             return Ok(());
         };
-        if !session.has(service) {
-            return Err((CallRefusal::Malformed, reply));
-        }
         if payload.len() > MAX_LINK_MESSAGE_BYTES {
             return Err((CallRefusal::TooLarge, reply));
         }

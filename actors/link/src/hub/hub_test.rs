@@ -12,15 +12,12 @@ use crate::limits::{
     LINK_BULK_CREDIT_BYTES, LINK_CONTROL_CALL_BYTES, LINK_CONTROL_CREDIT_BYTES, LINK_PING_MS,
 };
 use crate::protocol::envelope::HEADER_BYTES;
-use crate::protocol::hello::{FRAMES_SINCE, Hello, HelloAnswer, Purpose, Token};
+use crate::protocol::hello::{Hello, HelloAnswer, Purpose, Token};
 use crate::testing::{
     CLUSTER, Flow, MemoryNetwork, TestNode, connect_peers, host, identity, until,
     wait_until_connected,
 };
-use crate::{
-    Caller, Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, NEWEST_VERSION, OLDEST_VERSION,
-    PeerService,
-};
+use crate::{Caller, Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, PROTOCOL, PeerService};
 
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Less time than it takes to close the session of a silent peer.
@@ -367,10 +364,9 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_version_is_refused_with_a_reason() {
+async fn another_protocol_is_refused_with_advice() {
     let (network, _one, _two) = pair().await;
     let hello = Hello {
-        versions: (40, 41),
         purpose: Purpose::SingleCall,
         cluster_id: CLUSTER,
         node: Some(NodeId(3)),
@@ -382,13 +378,15 @@ async fn an_unknown_version_is_refused_with_a_reason() {
         address: host(3),
     };
     let mut stream = network.host(&host(3)).raw(&host(1)).await;
-    stream.write_all(&hello.encode()).await.unwrap();
+    let mut bytes = hello.encode();
+    bytes[10] = 41;
+    stream.write_all(&bytes).await.unwrap();
     let answer = HelloAnswer::read(&mut stream).await.unwrap();
-    let HelloAnswer::Refused { reason } = answer else {
+    let Ok(HelloAnswer::Refused { reason }) = answer else {
         panic!("{answer:?}")
     };
-    let ours = format!("versions {OLDEST_VERSION} to {NEWEST_VERSION}");
-    assert!(reason.contains(&ours) && reason.contains("40 to 41"));
+    let both = format!("protocol {PROTOCOL} and the caller 41: stop all nodes");
+    assert!(reason.contains(&both), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -407,7 +405,6 @@ async fn a_malformed_frame_ends_its_bulk_session() {
         (4, [&[0; 4][..], &[3], &[0; 8]].concat()),
     ] {
         let hello = Hello {
-            versions: (FRAMES_SINCE, FRAMES_SINCE),
             purpose: Purpose::Member(LinkClass::Bulk),
             cluster_id: CLUSTER,
             node: Some(NodeId(3)),
@@ -420,7 +417,7 @@ async fn a_malformed_frame_ends_its_bulk_session() {
         };
         let mut stream = streams.raw(&host(1)).await;
         stream.write_all(&hello.encode()).await.unwrap();
-        let answer = HelloAnswer::read(&mut stream).await.unwrap();
+        let answer = HelloAnswer::read(&mut stream).await.unwrap().unwrap();
         assert!(matches!(answer, HelloAnswer::Accepted(_)), "{answer:?}");
         stream.write_all(&bytes).await.unwrap();
         // The node sends nothing but pings, and closes the stream.
@@ -430,66 +427,6 @@ async fn a_malformed_frame_ends_its_bulk_session() {
     }
     // The other sessions stay open.
     assert_eq!(one.hub.sessions_for_tests(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn newer_services_are_refused_by_an_older_node() {
-    let network = std::sync::Arc::new(MemoryNetwork::default());
-    let mut one = TestNode::start(&network, 1, 1).await;
-    let before = crate::testing::options(Some(identity(2)), 1, &host(2), network.host(&host(2)));
-    let mut two = TestNode::start_with(crate::HubOptions {
-        newest_version: 1,
-        ..before
-    })
-    .await;
-    connect_peers(&[(1, &one), (2, &two)]);
-    wait_until_connected(&[(1, &one), (2, &two)]).await;
-    let call = |from: &TestNode, to, service| {
-        let hub = std::sync::Arc::clone(&from.hub);
-        let (class, request) = (LinkClass::Bulk, Bytes::from_static(b"give"));
-        tokio::spawn(async move {
-            hub.call(NodeId(to), service, class, request, DEADLINE)
-                .await
-        })
-    };
-    for (asks, to) in [(&one, 2), (&two, 1)] {
-        let refused = call(asks, to, PeerService::Copies).await.unwrap();
-        assert!(
-            matches!(&refused, Err(LinkError::Refused { reason, .. }) if reason.contains("version 1")),
-            "{refused:?}"
-        );
-    }
-    let response = call(&one, 2, PeerService::Shards);
-    let reply = two.next_call().await.reply;
-    reply.send(Ok("here".into())).unwrap();
-    assert_eq!(response.await.unwrap().unwrap(), "here");
-    let response = call(&two, 1, PeerService::Query);
-    let reply = one.next_call().await.reply;
-    reply.send(Ok("there".into())).unwrap();
-    assert_eq!(response.await.unwrap().unwrap(), "there");
-}
-
-#[tokio::test(start_paused = true)]
-async fn older_nodes_are_refused_once_a_version_is_required() {
-    let network = std::sync::Arc::new(MemoryNetwork::default());
-    let one = TestNode::start(&network, 1, 1).await;
-    let before = crate::testing::options(Some(identity(2)), 1, &host(2), network.host(&host(2)));
-    let two = TestNode::start_with(crate::HubOptions {
-        newest_version: NEWEST_VERSION - 1,
-        ..before
-    })
-    .await;
-    connect_peers(&[(1, &one), (2, &two)]);
-    wait_until_connected(&[(1, &one), (2, &two)]).await;
-    let version = one.hub.peers().borrow()[&NodeId(2)].version;
-    assert_eq!(version, NEWEST_VERSION - 1);
-
-    one.hub.require_version(NEWEST_VERSION);
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let failed = two.call(1, LinkClass::Control, "hello", DEADLINE).await;
-    let failed = failed.unwrap_err().to_string();
-    assert!(failed.contains("upgrade it"), "{failed}");
-    assert!(!one.hub.peers().borrow()[&NodeId(2)].connected);
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,7 +36,7 @@ use super::session::{Failure, Session};
 use super::{Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, PeerHandler, PeerService, Peers};
 use crate::limits::{LINK_END_MS, LINK_PING_MS, LINK_REDIAL_MIN_MS};
 use crate::meters;
-use crate::protocol::hello::{OLDEST_VERSION, Purpose};
+use crate::protocol::hello::Purpose;
 use crate::session::connector::{ConnectError, Connector};
 use crate::session::supervisor::Root;
 use crate::transport::streams::Streams;
@@ -57,9 +57,6 @@ pub struct HubOptions {
     pub advertised: String,
     /// Opens and accepts the connections.
     pub streams: Arc<dyn Streams>,
-    /// Newest protocol version to use, from [`OLDEST_VERSION`](super::OLDEST_VERSION) to
-    /// [`NEWEST_VERSION`](super::NEWEST_VERSION). An older one makes the node behave like the previous release.
-    pub newest_version: u16,
     /// Random bytes from the operating system, for session tokens and the jitter of reconnects.
     pub seed: [u8; 32],
     /// Stops the process; called when a part of the Hub panicked.
@@ -132,7 +129,6 @@ impl Hub {
                 gateway: gateway.get_id().pid(),
                 address: options.advertised,
                 boot: options.boot,
-                versions: (OLDEST_VERSION, options.newest_version),
                 random: Mutex::new(ChaCha20Rng::from_seed(options.seed)),
                 sequence: AtomicU64::new(1),
                 unverified: Connector::unverified(),
@@ -248,6 +244,9 @@ impl Link for Hub {
             Ok(Err(ConnectError::Refused(reason))) => {
                 return Err(LinkError::Refused { to, reason });
             }
+            Ok(Err(ConnectError::OtherProtocol(theirs))) => {
+                return Err(LinkError::OtherProtocol(theirs));
+            }
             Err(_) => {
                 let reason = format!("no session within {} ms", deadline.as_millis());
                 return Err(LinkError::Unreachable { to, reason });
@@ -284,15 +283,6 @@ impl Link for Hub {
         if ends {
             dispatcher.end_all();
         }
-        dispatcher.announce();
-    }
-
-    fn require_version(&self, version: u16) {
-        let dispatcher = &self.connector.dispatcher;
-        if dispatcher.peer_table.lock().required_version >= version {
-            return;
-        }
-        dispatcher.peer_table.lock().require_version(version);
         dispatcher.announce();
     }
 

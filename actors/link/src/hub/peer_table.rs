@@ -31,8 +31,6 @@ pub(crate) struct PeerTable {
     pub(crate) stopped: bool,
     /// Why this node is isolated; `None` when it is not.
     pub(crate) isolation: Option<String>,
-    /// The oldest version of the links that the cluster accepts; 0 if it accepts all.
-    pub(crate) required_version: u16,
     peers: BTreeMap<NodeId, Peer>,
     /// Former peers.
     removed: BTreeSet<NodeId>,
@@ -50,7 +48,6 @@ struct Peer {
     bulk: Slot,
     last_heard: Instant,
     boot: u64,
-    version: u16,
     /// The last reason why the node could not be reached.
     failure: String,
 }
@@ -70,7 +67,6 @@ impl Peer {
             bulk: Slot::default(),
             last_heard: now,
             boot: 0,
-            version: 0,
             failure: "not dialled yet".to_owned(),
         }
     }
@@ -96,7 +92,6 @@ impl Peer {
             connected: self.sessions().count() == 2,
             last_heard: heard.fold(self.last_heard, Instant::max),
             boot: self.boot,
-            version: self.version,
         }
     }
 }
@@ -172,7 +167,6 @@ impl PeerTable {
         }
         slot.session = Some(Arc::clone(session));
         peer.boot = session.facts.boot;
-        peer.version = session.facts.version;
         peer.last_heard = now;
         self.check();
         Activation::Activated
@@ -280,16 +274,6 @@ impl PeerTable {
             }
         }
         diallers
-    }
-
-    /// Refuses nodes with an older version of the links from now on, and ends their sessions.
-    pub(crate) fn require_version(&mut self, version: u16) {
-        self.required_version = self.required_version.max(version);
-        let older = |session: &&Arc<Session>| session.facts.version < version;
-        self.sessions
-            .values()
-            .filter(older)
-            .for_each(|session| session.end());
     }
 
     fn remove(&mut self, node: NodeId) {

@@ -40,7 +40,6 @@ fn begun(peer_table: &mut PeerTable, boot: u64, by_lower: bool, sequence: u64) -
         own_token: Token(token),
         their_token: Token(token),
         gateway: 1,
-        version: 1,
     };
     let (session, _abandoned) = Session::new(facts);
     assert!(peer_table.add_session(&session));

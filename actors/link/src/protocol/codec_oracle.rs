@@ -13,11 +13,15 @@ use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_REASON_BYTES};
 const MAX_BODY_BYTES: usize = 1_024;
 
 pub(crate) fn read_hello(bytes: &[u8]) -> io::Result<Hello> {
-    futures_util::FutureExt::now_or_never(Hello::read(&mut &*bytes)).unwrap()
+    futures_util::FutureExt::now_or_never(Hello::read(&mut &*bytes))
+        .unwrap()?
+        .map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
 pub(crate) fn read_answer(bytes: &[u8]) -> io::Result<HelloAnswer> {
-    futures_util::FutureExt::now_or_never(HelloAnswer::read(&mut &*bytes)).unwrap()
+    futures_util::FutureExt::now_or_never(HelloAnswer::read(&mut &*bytes))
+        .unwrap()?
+        .map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
 /// Reads the bytes as each kind of message, and as the body of a handshake.
@@ -26,7 +30,8 @@ pub fn check_any(bytes: &[u8]) {
     check_answer(bytes);
     let body = &bytes[..bytes.len().min(MAX_BODY_BYTES)];
     let length = u16::try_from(body.len()).unwrap().to_le_bytes();
-    let framed = [b"SPANLINK\x01\0\x01\0", &length[..], body].concat();
+    let protocol = crate::PROTOCOL.to_le_bytes();
+    let framed = [&b"SPANLINK"[..], &protocol, &protocol, &length, body].concat();
     check_hello(&framed);
     check_answer(&framed);
     check_header(bytes);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use proptest::prelude::*;
 use spandrel_model::ids::NodeId;
 
@@ -11,13 +12,12 @@ use super::codec_oracle::{
     check_answer, check_any, check_envelope, check_header, check_hello, read_answer, read_hello,
 };
 use super::envelope::{Answer, CallKind, Header};
-use super::hello::{Accepted, Hello, HelloAnswer, Purpose, Token, common_version};
+use super::hello::{Accepted, Hello, HelloAnswer, Purpose, Token};
 use crate::limits::MAX_LINK_REASON_BYTES;
 use crate::{LinkClass, PeerService};
 
 fn example() -> Hello {
     Hello {
-        versions: (1, 1),
         purpose: Purpose::Member(LinkClass::Bulk),
         cluster_id: 0xC1,
         node: Some(NodeId(2)),
@@ -31,8 +31,8 @@ fn example() -> Hello {
 }
 
 #[test]
-fn bytes_of_a_version_1_hello_are_stable() {
-    let mut expected = b"SPANLINK\x01\0\x01\0\x46\0\x02".to_vec();
+fn bytes_of_a_hello_are_stable() {
+    let mut expected = b"SPANLINK\x07\0\x07\0\x46\0\x02".to_vec();
     for number in [0xC1_u64, 2, 1, 3, 4, 6] {
         expected.extend_from_slice(&number.to_le_bytes());
     }
@@ -55,17 +55,9 @@ fn truncated_and_foreign_hellos_are_refused() {
 }
 
 #[test]
-fn only_the_versions_of_an_unknown_hello_are_read() {
-    let bytes = b"SPANLINK\x07\0\x09\0\x03\0???".to_vec();
-    assert_eq!(read_hello(&bytes).unwrap().versions, (7, 9));
-}
-
-#[test]
-fn the_newest_common_version_is_used() {
-    assert_eq!(common_version((1, 2), (2, 3)), Some(2));
-    assert_eq!(common_version((3, 4), (2, 3)), Some(3));
-    assert_eq!(common_version((1, 2), (3, 4)), None);
-    assert_eq!(common_version((3, 4), (1, 2)), None);
+fn only_the_protocol_of_a_foreign_handshake_is_read() {
+    let read = Hello::read(&mut &b"SPANLINK\x01\0\x06\0\x03\0???"[..]).now_or_never();
+    assert_eq!(read.unwrap().unwrap(), Err(super::hello::OtherProtocol(6)));
 }
 
 #[test]
@@ -79,7 +71,7 @@ fn a_long_reason_is_cut() {
 }
 
 #[test]
-fn bytes_of_a_version_1_header_are_stable() {
+fn bytes_of_a_header_are_stable() {
     let header = Header {
         kind: CallKind::Service(PeerService::Query, Duration::from_millis(0x0102)),
         token: Token([9; 16]),
@@ -113,7 +105,7 @@ prop_compose! {
         let [cluster_id, node, to, boot, sequence, gateway] = numbers;
         let id = |number: u64| (!number.is_multiple_of(3)).then_some(NodeId(number));
         let (node, to, token) = (id(node), id(to), Token(token));
-        Hello { versions: (1, 1), purpose, cluster_id, node, to, boot, sequence, token, gateway, address }
+        Hello { purpose, cluster_id, node, to, boot, sequence, token, gateway, address }
     }
 }
 
@@ -126,7 +118,7 @@ proptest! {
     #[test]
     fn hello_answers_round_trip(numbers in any::<[u64; 4]>(), token in any::<[u8; 16]>(), reason in ".{0,100}") {
         let [cluster_id, node, boot, gateway] = numbers;
-        let accepted = Accepted { version: 1, cluster_id, node: NodeId(node), boot, gateway, token: Token(token) };
+        let accepted = Accepted { cluster_id, node: NodeId(node), boot, gateway, token: Token(token) };
         for answer in [HelloAnswer::Accepted(accepted), HelloAnswer::Refused { reason }] {
             prop_assert_eq!(read_answer(&answer.encode()).unwrap(), answer);
         }
@@ -165,7 +157,6 @@ proptest! {
         };
         check_hello(&damaged(hello.encode()));
         let accepted = Accepted {
-            version: 1,
             cluster_id: hello.cluster_id,
             node: NodeId(hello.boot),
             boot: hello.boot,

@@ -12,25 +12,19 @@
 use std::io;
 
 use spandrel_model::ids::NodeId;
-use spandrel_model::settings::VERSION_0_3;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::LinkClass;
 use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_REASON_BYTES};
 
-/// Newest protocol version of this build. Version 2 added copies, pages and inventories
-/// ([`PeerService`](crate::PeerService)), version 3 the frames of bulk sessions, version 4
-/// [`PeerService::Tenants`](crate::PeerService::Tenants) and the changes of operators in the replicated settings,
-/// versions 5 and 6 the forms of 0.2 and 0.3. An incompatible ractor_cluster needs a new version too.
-pub const NEWEST_VERSION: u16 = VERSION_0_3;
-/// Oldest protocol version of this build. Spandrel 0.1 speaks version 4, but `--link-version` pins it to an older one,
-/// and such nodes must still form a cluster with this build.
-pub const OLDEST_VERSION: u16 = 1;
-/// The first version in which bulk sessions use their own frames instead of ractor_cluster.
-pub(crate) const FRAMES_SINCE: u16 = 3;
+/// The protocol between nodes. Nodes form a cluster only if they speak the same one. Any change of a message or of its
+/// meaning needs the next number, and so does an incompatible ractor_cluster.
+pub const PROTOCOL: u16 = 7;
+/// What an operator must do when two nodes speak different protocols.
+pub const OTHER_PROTOCOL_ADVICE: &str = "stop all nodes, then start the new program on each";
 
 const MAGIC: [u8; 8] = *b"SPANLINK";
-/// Bytes before the body: magic, two versions, the length of the body.
+/// Bytes before the body: magic, the protocol twice, the length of the body. No protocol may change them.
 const PREFIX_BYTES: usize = 14;
 /// Bytes of a hello's body without the address.
 const HELLO_BYTES: usize = 67;
@@ -91,8 +85,6 @@ impl Purpose {
 /// The first message of the dialling side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
-    /// Oldest and newest version that the sender speaks.
-    pub(crate) versions: (u16, u16),
     pub(crate) purpose: Purpose,
     /// The sender's cluster; 0 while it joins.
     pub(crate) cluster_id: u64,
@@ -127,8 +119,6 @@ pub(crate) enum HelloAnswer {
 /// The accepting side of a new session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Accepted {
-    /// The version that both sides use from here on.
-    pub(crate) version: u16,
     pub(crate) cluster_id: u64,
     pub(crate) node: NodeId,
     pub(crate) boot: u64,
@@ -138,11 +128,9 @@ pub(crate) struct Accepted {
     pub(crate) gateway: u64,
 }
 
-/// The newest version in both ranges.
-pub(crate) fn common_version(ours: (u16, u16), theirs: (u16, u16)) -> Option<u16> {
-    let newest = ours.1.min(theirs.1);
-    (newest >= ours.0 && newest >= theirs.0).then_some(newest)
-}
+/// The other side speaks this protocol, so the rest of its message cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OtherProtocol(pub(crate) u16);
 
 impl Hello {
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -163,52 +151,39 @@ impl Hello {
         body.extend_from_slice(&self.token.0);
         body.extend_from_slice(&length(address.len()));
         body.extend_from_slice(address.as_bytes());
-        frame(self.versions, &body)
+        frame(&body)
     }
 
-    /// Reads a hello. If this build speaks none of its versions, everything but the versions is empty: the caller then
-    /// refuses it with a reason.
-    pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let (versions, body) = read_frame(stream).await?;
-        let mut hello = Self {
-            versions,
-            purpose: Purpose::SingleCall,
-            cluster_id: 0,
-            node: None,
-            to: None,
-            boot: 0,
-            sequence: 0,
-            token: Token([0; 16]),
-            gateway: 0,
-            address: String::new(),
-        };
-        if common_version((OLDEST_VERSION, NEWEST_VERSION), versions).is_none() {
-            return Ok(hello);
-        }
-        let mut rest = Reader(&body);
+    pub(crate) async fn read(
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Result<Self, OtherProtocol>> {
+        read_frame(stream, Self::decode).await
+    }
+
+    fn decode(mut rest: Reader<'_>) -> io::Result<Self> {
         let id = |number: u64| (number != 0).then_some(NodeId(number));
-        hello.purpose = Purpose::from_number(rest.byte()?)
-            .ok_or_else(|| malformed("a purpose that is not known"))?;
-        hello.cluster_id = rest.number()?;
-        hello.node = id(rest.number()?);
-        hello.to = id(rest.number()?);
-        hello.boot = rest.number()?;
-        hello.sequence = rest.number()?;
-        hello.gateway = rest.number()?;
-        hello.token = Token(rest.take()?);
-        let address = usize::from(u16::from_le_bytes(rest.take()?));
-        if address > MAX_LINK_ADDRESS_BYTES {
-            return Err(malformed("an address that is too long"));
-        }
-        hello.address = rest.text(address)?;
-        Ok(hello)
+        Ok(Self {
+            purpose: Purpose::from_number(rest.byte()?)
+                .ok_or_else(|| malformed("a purpose that is not known"))?,
+            cluster_id: rest.number()?,
+            node: id(rest.number()?),
+            to: id(rest.number()?),
+            boot: rest.number()?,
+            sequence: rest.number()?,
+            gateway: rest.number()?,
+            token: Token(rest.take()?),
+            address: match usize::from(u16::from_le_bytes(rest.take()?)) {
+                bytes @ ..=MAX_LINK_ADDRESS_BYTES => rest.text(bytes)?,
+                _ => return Err(malformed("an address that is too long")),
+            },
+        })
     }
 }
 
 impl HelloAnswer {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(ACCEPTED_BYTES);
-        let version = match self {
+        match self {
             Self::Accepted(accepted) => {
                 body.push(STATUS_ACCEPTED);
                 for number in [
@@ -220,23 +195,24 @@ impl HelloAnswer {
                     body.extend_from_slice(&number.to_le_bytes());
                 }
                 body.extend_from_slice(&accepted.token.0);
-                accepted.version
             }
             Self::Refused { reason } => {
                 body.push(STATUS_REFUSED);
                 body.extend_from_slice(truncate(reason, MAX_LINK_REASON_BYTES).as_bytes());
-                NEWEST_VERSION
             }
-        };
-        frame((OLDEST_VERSION, version), &body)
+        }
+        frame(&body)
     }
 
-    pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let ((_, version), body) = read_frame(stream).await?;
-        let mut rest = Reader(&body);
+    pub(crate) async fn read(
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Result<Self, OtherProtocol>> {
+        read_frame(stream, Self::decode).await
+    }
+
+    fn decode(mut rest: Reader<'_>) -> io::Result<Self> {
         match rest.byte()? {
             STATUS_ACCEPTED => Ok(Self::Accepted(Accepted {
-                version,
                 cluster_id: rest.number()?,
                 node: NodeId(rest.number()?),
                 boot: rest.number()?,
@@ -259,34 +235,37 @@ pub(crate) async fn write_message(
     stream.flush().await
 }
 
-fn frame(versions: (u16, u16), body: &[u8]) -> Vec<u8> {
+fn frame(body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.len());
     bytes.extend_from_slice(&MAGIC);
-    bytes.extend_from_slice(&versions.0.to_le_bytes());
-    bytes.extend_from_slice(&versions.1.to_le_bytes());
+    bytes.extend_from_slice(&PROTOCOL.to_le_bytes());
+    bytes.extend_from_slice(&PROTOCOL.to_le_bytes());
     bytes.extend_from_slice(&length(body.len()));
     bytes.extend_from_slice(body);
     bytes
 }
 
-async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<((u16, u16), Vec<u8>)> {
+async fn read_frame<T>(
+    stream: &mut (impl AsyncRead + Unpin),
+    decode: fn(Reader<'_>) -> io::Result<T>,
+) -> io::Result<Result<T, OtherProtocol>> {
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await?;
     let mut rest = Reader(&prefix);
     if rest.take()? != MAGIC {
         return Err(malformed("something that is no link of Spandrel"));
     }
-    let versions = (
-        u16::from_le_bytes(rest.take()?),
-        u16::from_le_bytes(rest.take()?),
-    );
+    let [_, _, protocol @ ..] = rest.take::<4>()?;
     let bytes = usize::from(u16::from_le_bytes(rest.take()?));
     if bytes > MAX_BODY_BYTES {
         return Err(malformed("more bytes than a handshake has"));
     }
     let mut body = vec![0; bytes];
     stream.read_exact(&mut body).await?;
-    Ok((versions, body))
+    match u16::from_le_bytes(protocol) {
+        PROTOCOL => decode(Reader(&body)).map(Ok),
+        other => Ok(Err(OtherProtocol(other))),
+    }
 }
 
 /// A length as two bytes; all lengths here are far below 64 KiB.

@@ -1,6 +1,6 @@
 //! The links' own messages: the handshake, and the header of a call.
 
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod codec_oracle;
 #[cfg(test)]
 mod codec_test;

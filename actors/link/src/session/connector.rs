@@ -24,11 +24,11 @@ use super::{Session, SessionFacts};
 use crate::hub::dispatcher::Dispatcher;
 use crate::hub::peer_table::NodeIdentity;
 use crate::limits::{LINK_END_MS, LINK_HANDSHAKE_MS, MAX_LINK_UNVERIFIED};
-use crate::meters;
 use crate::protocol::hello::{
-    Accepted, Hello, HelloAnswer, Purpose, Token, common_version, write_message,
+    Accepted, Hello, HelloAnswer, OtherProtocol, Purpose, Token, write_message,
 };
 use crate::transport::streams::{Incoming, LinkStream, Streams, host_of};
+use crate::{LinkError, OTHER_PROTOCOL_ADVICE, PROTOCOL, meters};
 
 /// Numbers the sessions of the process: ractor_cluster identifies remote actors by them, process-wide.
 static NEXT_SESSION: AtomicU64 = AtomicU64::new(1);
@@ -44,8 +44,6 @@ pub(crate) struct Connector {
     /// The address that this node advertises.
     pub(crate) address: String,
     pub(crate) boot: u64,
-    /// Oldest and newest version that this node speaks, unless the cluster requires a newer one.
-    pub(crate) versions: (u16, u16),
     pub(crate) random: Mutex<ChaCha20Rng>,
     pub(crate) sequence: AtomicU64,
     pub(crate) unverified: Arc<Semaphore>,
@@ -58,6 +56,8 @@ pub(crate) enum ConnectError {
     Failed(String),
     /// The other node refused the connection.
     Refused(String),
+    /// The other node speaks this protocol.
+    OtherProtocol(u16),
 }
 
 impl std::fmt::Display for ConnectError {
@@ -65,6 +65,7 @@ impl std::fmt::Display for ConnectError {
         match self {
             Self::Failed(reason) => f.write_str(reason),
             Self::Refused(reason) => write!(f, "the node refused the connection: {reason}"),
+            Self::OtherProtocol(theirs) => LinkError::OtherProtocol(*theirs).fmt(f),
         }
     }
 }
@@ -91,13 +92,6 @@ impl Connector {
 
     pub(crate) fn identity(&self) -> Option<NodeIdentity> {
         self.dispatcher.peer_table.lock().identity
-    }
-
-    /// Oldest and newest version that this node accepts.
-    fn versions(&self) -> (u16, u16) {
-        let (oldest, newest) = self.versions;
-        let required = self.dispatcher.peer_table.lock().required_version;
-        (oldest.max(required).min(newest), newest)
     }
 
     fn token(&self) -> Token {
@@ -151,7 +145,6 @@ impl Connector {
         let identity = self.identity();
         let own_token = self.token();
         let hello = Hello {
-            versions: self.versions(),
             purpose,
             cluster_id: identity.map_or(0, |identity| identity.cluster_id),
             node: identity.map(|identity| identity.node),
@@ -166,8 +159,9 @@ impl Connector {
         written.map_err(unreachable)?;
         let answer = HelloAnswer::read(&mut stream.reader).await;
         let accepted = match answer.map_err(unreachable)? {
-            HelloAnswer::Refused { reason } => return Err(ConnectError::Refused(reason)),
-            HelloAnswer::Accepted(accepted) => accepted,
+            Err(OtherProtocol(theirs)) => return Err(ConnectError::OtherProtocol(theirs)),
+            Ok(HelloAnswer::Refused { reason }) => return Err(ConnectError::Refused(reason)),
+            Ok(HelloAnswer::Accepted(accepted)) => accepted,
         };
         check_accepted(&accepted, &hello).map_err(failed)?;
         Ok(Connection {
@@ -180,7 +174,6 @@ impl Connector {
                 own_token,
                 their_token: accepted.token,
                 gateway: accepted.gateway,
-                version: accepted.version,
             },
             stream,
             dialled: true,
@@ -198,7 +191,10 @@ impl Connector {
             }
             Ok(Err(reason)) => {
                 meters::connection_refused();
-                tracing::warn!(%reason, "incoming connection refused");
+                // A node that is still starting refuses every connection.
+                if self.dispatcher.peer_table.lock().identity.is_some() {
+                    tracing::warn!(%reason, "incoming connection refused");
+                }
             }
             Err(_) => meters::connection_refused(),
         }
@@ -209,16 +205,23 @@ impl Connector {
         let from = stream.peer.clone();
         let broken = |error: std::io::Error| format!("{from}: {error}");
         let hello = Hello::read(&mut stream.reader).await.map_err(broken)?;
-        let checked = self.check_hello(&hello, &stream);
+        let checked = match hello {
+            Ok(hello) => self
+                .check_hello(&hello, &stream)
+                .map(|accepted| (hello, accepted)),
+            Err(OtherProtocol(theirs)) => Err(format!(
+                "this node speaks protocol {PROTOCOL} and the caller {theirs}: {OTHER_PROTOCOL_ADVICE}"
+            )),
+        };
         let answer = match &checked {
-            Ok(accepted) => HelloAnswer::Accepted(accepted.clone()),
+            Ok((_, accepted)) => HelloAnswer::Accepted(accepted.clone()),
             Err(reason) => HelloAnswer::Refused {
                 reason: reason.clone(),
             },
         };
         let written = write_message(&mut stream.writer, &answer.encode()).await;
         written.map_err(broken)?;
-        let accepted = checked.map_err(|reason| format!("{from}: {reason}"))?;
+        let (hello, accepted) = checked.map_err(|reason| format!("{from}: {reason}"))?;
         Ok(Connection {
             stream,
             facts: SessionFacts {
@@ -230,7 +233,6 @@ impl Connector {
                 own_token: accepted.token,
                 their_token: hello.token,
                 gateway: hello.gateway,
-                version: accepted.version,
             },
             dialled: false,
             permit: None,
@@ -239,20 +241,6 @@ impl Connector {
 
     /// Decides whether the caller may open this connection.
     fn check_hello(&self, hello: &Hello, stream: &LinkStream) -> Result<Accepted, String> {
-        let ours = self.versions();
-        let version = common_version(ours, hello.versions).ok_or_else(|| {
-            let (oldest, newest) = hello.versions;
-            format!(
-                "this node speaks versions {} to {} of the links, the caller {oldest} to {newest}: {}",
-                ours.0,
-                ours.1,
-                if ours.0 > self.versions.0 {
-                    "the cluster has settings that its program cannot read, upgrade it"
-                } else {
-                    "upgrade one version at a time"
-                }
-            )
-        })?;
         let peer_table = self.dispatcher.peer_table.lock();
         let identity = peer_table
             .identity
@@ -297,7 +285,6 @@ impl Connector {
         }
         drop(peer_table);
         Ok(Accepted {
-            version,
             cluster_id: identity.cluster_id,
             node: identity.node,
             boot: self.boot,
@@ -435,12 +422,6 @@ impl Connector {
 
 /// Checks that the node that accepted the connection is the expected one.
 fn check_accepted(accepted: &Accepted, hello: &Hello) -> Result<(), String> {
-    if !(hello.versions.0..=hello.versions.1).contains(&accepted.version) {
-        return Err(format!(
-            "it answers in version {} of the links",
-            accepted.version
-        ));
-    }
     if hello.cluster_id != 0 && accepted.cluster_id != hello.cluster_id {
         return Err(format!("it is of cluster {:016x}", accepted.cluster_id));
     }

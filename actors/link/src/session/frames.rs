@@ -2,7 +2,7 @@
 //!
 //! Through ractor_cluster a call and its response pass some twenty actors and tasks, and each wake-up costs 13 to 17
 //! us, because a thread finds neither its code nor its data in a cache. Here each side has one task per session.
-//! Control sessions, sessions of joining nodes, and bulk sessions with older versions stay with ractor_cluster: they
+//! Control sessions and sessions of joining nodes stay with ractor_cluster: they
 //! carry little.
 
 use std::collections::BTreeMap;

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::{Caller, LinkClass, MAX_LINK_MESSAGE_BYTES, PeerService};
 use crate::protocol::envelope::{Answer, CallKind, Header};
-use crate::protocol::hello::{FRAMES_SINCE, Purpose, Token};
+use crate::protocol::hello::{Purpose, Token};
 use crate::transport::stream_monitor::StreamMonitor;
 use outbox::{Credit, Outbox, Outgoing, Ticket};
 
@@ -42,8 +42,6 @@ pub(crate) struct SessionFacts {
     pub(crate) their_token: Token,
     /// Actor id of the other node's gateway.
     pub(crate) gateway: u64,
-    /// The protocol version that both sides use.
-    pub(crate) version: u16,
 }
 
 impl SessionFacts {
@@ -56,7 +54,7 @@ impl SessionFacts {
 
     /// Whether the session uses its own frames instead of ractor_cluster.
     pub(crate) fn uses_frames(&self) -> bool {
-        self.purpose == Purpose::Member(LinkClass::Bulk) && self.version >= FRAMES_SINCE
+        self.purpose == Purpose::Member(LinkClass::Bulk)
     }
 }
 
@@ -118,11 +116,6 @@ impl Session {
         self.facts.peer.map_or(Caller::Joining, Caller::Node)
     }
 
-    /// Whether the session's protocol version has a service.
-    pub(crate) fn has(&self, service: PeerService) -> bool {
-        service.since() <= self.facts.version
-    }
-
     /// Calls the other node. The request takes its place in the order when this future is first polled.
     pub(crate) async fn call(
         self: &Arc<Self>,
@@ -130,11 +123,6 @@ impl Session {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, Failure> {
-        if !self.has(service) {
-            let version = self.facts.version;
-            let reason = format!("it speaks version {version} of the links, without {service:?}");
-            return Err(Failure::Refused(reason));
-        }
         let message = Outgoing {
             header: self.header(CallKind::Service(service, deadline)),
             payload: request,
@@ -271,7 +259,6 @@ mod tests {
             own_token: Token([1; 16]),
             their_token: Token([2; 16]),
             gateway: 1,
-            version: 1,
         });
         let most = LINK_CONTROL_CREDIT_BYTES / LINK_CONTROL_CALL_BYTES;
         let mut held: Vec<_> = (0..most).map_while(|_| session.receive(1)).collect();

@@ -9,7 +9,6 @@ use prost::Message;
 use spandrel_cluster::withdrawal::held_by;
 use spandrel_link::{Link, LinkClass, PeerService};
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, TraceId};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::inventory_answer::Answer;
 use spandrel_runtime::wire::inventory_request::Ask;
@@ -238,10 +237,11 @@ pub(crate) async fn count_doubtful(link: &dyn Link, state: &ClusterState, me: No
         bucket: 0,
         ask: Some(Ask::Doubts(Look {})),
     };
-    let others =
-        state.nodes.keys().copied().filter(|node| {
-            *node != me && !state.is_down(*node) && !link.is_older(*node, VERSION_0_3)
-        });
+    let others = state
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| *node != me && !state.is_down(*node));
     let calls = others.map(|node| async move {
         let buckets: Vec<Bucket> = match call(link, node, request).await {
             Ok(Answer::Doubts(doubts)) => doubts.buckets.into_iter().map(Bucket).collect(),

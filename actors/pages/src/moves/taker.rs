@@ -8,7 +8,6 @@ use spandrel_cluster::copies::CopyJob;
 use spandrel_cluster::moves::{DiskFill, Move, MoveStep};
 use spandrel_cluster::withdrawal::end_terms;
 use spandrel_model::ids::{Bucket, NodeId};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::NodeState;
 use spandrel_runtime::wire::inventory_answer::Answer;
@@ -112,9 +111,11 @@ impl Taker {
 
     async fn ask_all(&self, state: &ClusterState) -> Vec<(NodeId, DiskFill, Option<MoveOffer>)> {
         let (me, own) = (self.node.shared.node, own_disk(&self.node.shared));
-        let others = state.nodes.keys().copied().filter(|node| {
-            *node != me && !state.is_down(*node) && !self.node.link.is_older(*node, VERSION_0_3)
-        });
+        let others = state
+            .nodes
+            .keys()
+            .copied()
+            .filter(|node| *node != me && !state.is_down(*node));
         let asked = others.map(|giver| async move {
             let declined = self.declined.keys().filter(|(node, _)| *node == giver);
             let request = MoveRequest {

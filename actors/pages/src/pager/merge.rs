@@ -81,7 +81,7 @@ impl Split {
             let is_new = self.is_compared && self.own.len() == 1 && !has_copies;
             return Ok((vec![whole], self.own.is_empty() || is_new));
         }
-        // Up to 0.2, very late spans could get a summary of their own.
+        // In a block that is not migrated yet, very late spans may have a summary of their own.
         let hours = self.others.chunk_by(|one, next| one.bucket == next.bucket);
         Ok((
             hours

@@ -26,9 +26,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 pub use self::commit::{Compared, SpansFrom, commit_pages};
+pub(crate) use self::migrate::migrate;
 pub(crate) use self::receive::PageReceiver;
-pub(crate) use self::released::merge_released;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub use self::shipment_oracle::check_any;
 pub(crate) use self::shipper::{Shipper, ShipperArguments, ShipperMessage};
 use self::write::{Buffers, Job, TracesByShard, write_pages};
@@ -38,10 +38,10 @@ use crate::limits::{PAGE_MAX_RECORDS, PAGING_RETRY_MS, PAGING_SHARE_256, SHIPMEN
 mod commit;
 mod gather;
 mod merge;
+mod migrate;
 mod receive;
-mod released;
 mod shipment;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 mod shipment_oracle;
 mod shipper;
 mod stored_spans;

@@ -8,10 +8,9 @@ use prost::Message;
 use spandrel_assembler::ShippedTrace;
 use spandrel_model::credit::{Credit, CreditPool};
 use spandrel_model::ids::{Lsn, NodeId, ShardId, TraceId};
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_runtime::wire;
 use spandrel_storage::block::BlockWrite;
-use spandrel_storage::page::{EncodedPage, FragmentHead, PageVersion};
+use spandrel_storage::page::FragmentHead;
 
 use crate::error::TransferError::{self, Malformed};
 use crate::error::WriteError;
@@ -22,20 +21,8 @@ use crate::limits::SHIPMENT_BYTES;
 pub(crate) struct Shipment {
     pub(super) to: Arc<[NodeId]>,
     pub(super) bytes: Bytes,
-    /// The newest version among its pages.
-    version: PageVersion,
     /// Credit for the bytes, held until the last follower has them.
     _credit: Arc<Credit>,
-}
-
-impl Shipment {
-    /// Whether a node with this version of the links can read the pages.
-    pub(super) fn is_readable_with(&self, link_version: u16) -> bool {
-        match self.version {
-            PageVersion::RawSpans => true,
-            PageVersion::RawFields => link_version >= VERSION_0_2,
-        }
-    }
 }
 
 /// Received pages, and the sender's description of their traces.
@@ -76,9 +63,7 @@ pub(super) fn pack(
         };
         let length = message.encoded_len() as u64;
         if let Some(credit) = pool.try_take(length) {
-            let versions = part.pages.iter().map(EncodedPage::version);
             shipments.push(Shipment {
-                version: versions.max().unwrap_or_default(),
                 to: Arc::clone(to),
                 bytes: message.encode_to_vec().into(),
                 _credit: Arc::new(credit),
@@ -222,22 +207,6 @@ mod tests {
             (received.write.bucket, received.write.tenant),
             (write.bucket, write.tenant)
         );
-    }
-
-    #[test]
-    fn a_node_of_0_1_gets_no_page_with_an_unknown_field() {
-        let (mut write, described) = pages(2);
-        let (to, pool) = (vec![NodeId(2)].into(), CreditPool::new(1 << 30));
-        let is_readable = |write: &BlockWrite| {
-            let shipment = pack(write, &described, &to, &pool).unwrap().remove(0);
-            [VERSION_0_2 - 1, VERSION_0_2].map(|version| shipment.is_readable_with(version))
-        };
-        assert_eq!(is_readable(&write), [true, true]);
-        let (context, span) = (RawContext::default(), &[0xf8, 0x06, 0x05]);
-        let (mut builder, head) = (PageBuilder::new(), write.pages[0].fragments[0].head);
-        builder.push(head, &[PageSpan { context, span }]).unwrap();
-        write.pages.extend(builder.finish().unwrap());
-        assert_eq!(is_readable(&write), [false, true]);
     }
 
     #[test]

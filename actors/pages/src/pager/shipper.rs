@@ -89,11 +89,8 @@ impl ShipperState {
             .env
             .buggify
             .triggers(Site::PagesNotShipped);
-        let peers = self.arguments.link.peers();
-        let link_version = peers.borrow().get(&node).map_or(0, |peer| peer.version);
-        let is_readable = shipment.is_readable_with(link_version);
         match self.queues.get_mut(&node) {
-            _ if is_skipped || !is_readable => meters::pages_shipped("skipped"),
+            _ if is_skipped => meters::pages_shipped("skipped"),
             None => {
                 self.queues.insert(node, VecDeque::new());
                 self.send(myself, node, shipment);

@@ -11,7 +11,6 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::copies::{CopyPlanner, down, paired_with};
 use spandrel_link::Link;
 use spandrel_model::ids::{Bucket, NodeId};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::Shared;
 use tokio::sync::oneshot;
@@ -200,9 +199,8 @@ impl CopierState {
                     .saturating_add(1),
             ),
         };
-        let (me, link) = (self.arguments.shared.node, Arc::clone(&self.arguments.link));
-        let is_older = move |node| link.is_older(node, VERSION_0_3);
-        let left = planner.count_left(me, &is_older);
+        let me = self.arguments.shared.node;
+        let left = planner.count_left(me);
         if left > 0 {
             self.progress_of(false).left = left as u64;
         }
@@ -217,12 +215,11 @@ impl CopierState {
                     || active.any(|copy| copy.job.from == node || copy.buckets().any(is_written))
             };
             let job = planner.next_job(me, &is_avoided);
-            let Some(job) = job.or_else(|| planner.next_cell_job(me, &is_avoided, &is_older))
-            else {
+            let Some(job) = job.or_else(|| planner.next_cell_job(me, &is_avoided)) else {
                 break;
             };
             let is_alone = self.without_other_hour.contains(&(job.bucket, job.from));
-            let other_hour = planner.other_hour(me, &job, now, &is_older);
+            let other_hour = planner.other_hour(me, &job, now);
             let other_hour = other_hour.filter(|_| !is_alone);
             self.active.push(ActiveCopy::new(job, other_hour));
         }

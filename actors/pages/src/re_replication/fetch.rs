@@ -24,7 +24,7 @@ pub(crate) struct PartFetcher {
     /// The last page of the previous part.
     after: PagePlace,
     is_finished: bool,
-    /// The block that the parts are from; 0 before the first, and if the holder runs 0.2.
+    /// The block that the parts are from; 0 before the first.
     block_id: u64,
     pages_read: u64,
     block_pages: u64,
@@ -42,7 +42,6 @@ impl PartFetcher {
         let mut request = CopyRequest {
             after_tenant: self.after.tenant.into(),
             after_page: self.after.page,
-            reads_raw_fields: true,
             ..request
         };
         let first = request_piece(link, from, &request).await?;

@@ -19,7 +19,7 @@ use spandrel_runtime::wire::copy_answer::Answer;
 use spandrel_runtime::wire::{CopyAnswer, CopyPiece, CopyRefusal, CopyRequest, NamedTraces};
 use spandrel_runtime::{AssemblerMessage, Shared, Site, Stage};
 use spandrel_storage::block::{BlockExport, PagePlace};
-use spandrel_storage::page::{FragmentHead, PageVersion};
+use spandrel_storage::page::FragmentHead;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::flush_delay::FlushDelay;
@@ -52,8 +52,6 @@ struct PartSelection {
     /// If set, only these traces, of one shard.
     traces: Option<(TenantId, BTreeSet<TraceId>)>,
     after: PagePlace,
-    /// The newest version of pages that the other node reads.
-    newest: PageVersion,
 }
 
 /// Packed fragments. Empty if the pages that were read contain none of the requested data.
@@ -148,11 +146,6 @@ impl CopyServer {
             tenant,
             page: request.after_page,
         };
-        let newest = if request.reads_raw_fields {
-            PageVersion::RawFields
-        } else {
-            PageVersion::RawSpans
-        };
         let selection = match &request.traces {
             // A comparison accepts incomplete data.
             Some(named) => {
@@ -162,7 +155,6 @@ impl CopyServer {
                     shards: BTreeSet::from([shard]),
                     traces: Some((tenant, traces.into_iter().collect())),
                     after,
-                    newest,
                 }
             }
             None => {
@@ -178,7 +170,6 @@ impl CopyServer {
                         .collect(),
                     traces: None,
                     after,
-                    newest,
                 }
             }
         };
@@ -329,11 +320,7 @@ fn export(shared: &Shared, selection: &PartSelection) -> Result<Part, String> {
         progress.note_damage(bucket, block.block_id, error);
     }
     let mut exported = exported.map_err(|error| error.to_string())?;
-    let write = exported
-        .write
-        .take()
-        .map(|write| write.up_to(selection.newest));
-    let write = write.transpose().map_err(|error| error.to_string())?;
+    let write = exported.write.take();
     let packed = write.map(|write| write.pack()).transpose();
     let bytes = packed.map_err(|error| error.to_string())?;
     Ok(Part {

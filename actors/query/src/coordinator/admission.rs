@@ -6,10 +6,10 @@ use std::time::Duration;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
-use spandrel_model::otlp::Filters;
+use spandrel_model::query::Filters;
 use spandrel_model::query::Spansets;
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, Receipt, add_missing};
-use spandrel_model::settings::{ClusterSetting, ColdOrigin, VERSION_0_2};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin};
 use spandrel_model::tenancy::{DeletedTenant, Limit};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -145,11 +145,7 @@ impl Admitted<'_> {
     /// The query of a search or a survey as the holders get it.
     pub(crate) fn prepare_search(&mut self, query: Spansets) -> Spansets {
         let mut query = self.with_hashes(query);
-        // A node of 0.1 would refuse the added condition.
-        let is_first_version = |node: &_| self.coordinator.is_older(*node, VERSION_0_2);
-        if !self.coordinator.state().nodes.keys().any(is_first_version) {
-            query.guard_against_placeholders();
-        }
+        query.guard_against_placeholders();
         query
     }
 

@@ -12,8 +12,6 @@ use futures_util::{FutureExt, StreamExt};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, add_missing};
-use spandrel_model::settings::VERSION_0_3;
-use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use tokio::time::Instant;
 
@@ -43,8 +41,6 @@ pub(crate) struct Counted<Sums> {
     pub(crate) lacking: Vec<MissingPart>,
     /// The last bucket in which a shard was counted by another node than its open traces.
     pub(crate) last_split: Option<Bucket>,
-    /// The shards that nodes of 0.2 have counted. Their sums include the traces that the coordinator has fetched.
-    pub(crate) by_older: ShardSet,
     /// The editions of the archives that the nodes knew.
     editions: BTreeSet<u64>,
 }
@@ -149,7 +145,6 @@ impl Coordinator {
             receipt: Receipt::empty(scope.from, scope.to),
             last_split: None,
             lacking: Vec::new(),
-            by_older: ShardSet::default(),
         };
         if self.local_part(&scope)?.is_some() {
             let deadline = Instant::now() + Duration::from_millis(answer_ms(deadline));
@@ -194,9 +189,6 @@ impl<Q: CellQuery> Gathering<'_, Q> {
                     counted.last_split =
                         cells.listed.keys().copied().chain(counted.last_split).max();
                     add_missing(&mut counted.lacking, lacks(self.scope, node, &cells));
-                    if self.coordinator.is_older(node, VERSION_0_3) {
-                        counted.by_older.extend(&cells.part().stored);
-                    }
                     counted.add::<Q>(part)?;
                 }
                 // The sums pass a limit, whoever counts them.

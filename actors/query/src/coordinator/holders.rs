@@ -7,7 +7,6 @@ use std::time::Duration;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, add_missing};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::shard_set::ShardSet;
 use tokio::time::Instant;
 
@@ -240,14 +239,12 @@ impl Holders {
         state.next_node > state.nodes.len() as u64 + 1
     }
 
-    /// A node's lack of earlier drops does not matter if another one has them all, or if every journal was read. Up to 0.2
-    /// a node reads only the drops of the shards whose live traces it is asked for.
+    /// A node's lack of earlier drops does not matter if another one has them all, or if every journal was read.
     fn excuse_earlier_drops<A>(&self, replies: &mut [Reply<A>]) {
         if self.choice == HolderChoice::One {
             return;
         }
         let (reason, mut whole) = (Gap::EarlierDrops.to_string(), ShardSet::default());
-        let is_older = |node| self.coordinator.is_older(node, VERSION_0_3);
         for (reply, part) in replies
             .iter()
             .filter_map(|reply| Some((reply, reply.part.as_ref()?)))
@@ -258,20 +255,9 @@ impl Holders {
                 .iter()
                 .filter(|one| one.reason == reason)
                 .flat_map(|one| &one.shards);
-            whole.extend(
-                &if is_older(reply.node) {
-                    &part.live
-                } else {
-                    &part.stored
-                }
-                .without(&lacking.copied().collect()),
-            );
+            whole.extend(&part.stored.without(&lacking.copied().collect()));
         }
-        let is_all_read = |shard| {
-            self.unasked(shard).is_empty()
-                && !self.former_holders(shard).into_iter().any(is_older)
-                && !self.has_lost_a_member()
-        };
+        let is_all_read = |shard| self.unasked(shard).is_empty() && !self.has_lost_a_member();
         for reply in replies {
             reply.receipt.missing.retain_mut(|part| {
                 part.shards.retain(|shard| {

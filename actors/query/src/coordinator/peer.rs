@@ -7,13 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use prost::Message;
 use spandrel_link::{LinkClass, LinkError, PeerService};
-use spandrel_model::added_keys::is_standard;
-use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::predicate::Test;
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::history::size_limits;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{QueryAnswer, QueryRequest};
@@ -22,9 +18,9 @@ use tokio::time::Instant;
 
 use super::Coordinator;
 use super::holders::Reply;
-use crate::coverage::{Part, Times, missing_part};
+use crate::coverage::Part;
 use crate::limits::{ANSWER_MARGIN_MS, HOLDERS_RETRY_MS};
-use crate::message::{Malformed, SERIES_LIMIT, decode_refusal};
+use crate::message::{Malformed, decode_refusal};
 use crate::store::{QueryPort, Reading, Share};
 
 /// A kind of query that other nodes answer too.
@@ -51,8 +47,6 @@ pub(crate) enum PeerError {
     Malformed(#[from] Malformed),
     #[error("node {}: {error}", node.0)]
     Refused { node: NodeId, error: PortError },
-    #[error("node {} runs an older version that does not know this query: upgrade it", node.0)]
-    TooOld { node: NodeId },
 }
 
 /// The error for an answer to another question.
@@ -99,58 +93,12 @@ impl Peer<'_> {
             .reported
             .fetch_max(answer.applied_index, Ordering::Relaxed);
         match answer.answer.ok_or(WRONG_ANSWER)? {
-            Answer::Refused(refusal) => Err(match decode_refusal(&refusal) {
-                // This node has checked the question, so one that finds it invalid does not know it.
-                error if error.class == ErrorClass::Invalid && error.code != SERIES_LIMIT => {
-                    PeerError::TooOld { node }
-                }
-                error => PeerError::Refused { node, error },
+            Answer::Refused(refusal) => Err(PeerError::Refused {
+                node,
+                error: decode_refusal(&refusal),
             }),
             answer => Ok(answer),
         }
-    }
-
-    /// Doubts an older node that has judged whole traces, if a limit may have cut some.
-    pub(crate) fn doubt_cut_traces<T>(&self, part: &mut Part<T>, range: Times) {
-        let (shared, state) = (&self.coordinator.local().shared, self.coordinator.state());
-        if self.coordinator.is_older(self.node, VERSION_0_3)
-            && !size_limits(shared, &state, self.tenant).is_empty()
-        {
-            self.doubt(part, OlderFault::Placeholders, range);
-        }
-    }
-
-    /// Counts the answer of an older node as damaged, so that another holder is asked or the receipt names it.
-    pub(crate) fn doubt<T>(&self, part: &mut Part<T>, fault: OlderFault, range: Times) {
-        if self.coordinator.is_older(self.node, VERSION_0_3) {
-            let reason = format!("it runs an older version, which {fault}: upgrade it");
-            part.damage = Some(missing_part(self.node, range, reason));
-        }
-    }
-}
-
-/// A way in which the answers of 0.2 and 0.1 can be wrong without saying so.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
-pub(crate) enum OlderFault {
-    #[error(
-        "files a trace whose first span came late under a later time, and may count its parts apart"
-    )]
-    Starts,
-    #[error("does not look for this key on events, links and scopes")]
-    Scopes,
-    #[error("leaves names of large traces and of events out of its lists")]
-    Names,
-    #[error("misses a trace whose matching spans lie in different places")]
-    Parts,
-    #[error("takes a rejected span that was sent again for two")]
-    Placeholders,
-}
-
-impl OlderFault {
-    /// The fault that concerns a query with these tests, whatever its range.
-    pub(crate) fn of_tests(tests: &[&Test]) -> Option<Self> {
-        let is_missed = |test: &&Test| matches!(test, Test::Tag(tag) if is_standard(&tag.key));
-        tests.iter().any(is_missed).then_some(Self::Scopes)
     }
 }
 
@@ -169,24 +117,6 @@ impl Coordinator {
             share: Share::default(),
             deadline,
         }
-    }
-
-    /// Whether some member runs 0.2 or 0.1.
-    pub(crate) fn has_older_member(&self) -> bool {
-        self.state()
-            .nodes
-            .keys()
-            .any(|node| self.is_older(*node, VERSION_0_3))
-    }
-
-    /// Whether another node is known to speak only earlier versions of the links.
-    pub(crate) fn is_older(&self, node: NodeId, than: u16) -> bool {
-        let version = self
-            .parts
-            .link
-            .as_ref()
-            .and_then(|link| Some(link.peers().borrow().get(&node)?.version));
-        node != self.parts.node && version.is_some_and(|version| (1..than).contains(&version))
     }
 
     pub(crate) async fn ask<Q: ClusterQuery>(

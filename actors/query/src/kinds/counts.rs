@@ -23,7 +23,7 @@ use crate::limits::{COUNTS_STEP_BYTES, KNOWN_SERVICE_MINUTES};
 use crate::paid::Paid;
 
 const DAMAGED: &str = "a sheet of counts on this node is damaged: ask another node";
-const FOLDED: &str = "some spans were counted as `(other)`, because there were too many names, or by version 0.2, which knows no namespace and environment; they may belong here";
+const FOLDED: &str = "some spans were counted as `(other)`, because there were too many names, or without their namespace and environment; they may belong here";
 
 /// The sums of a query, which take the rows of sheets.
 trait Sums: Send + 'static {

@@ -23,7 +23,7 @@ use crate::kinds::names::message::{
     decode_names, decode_names_request, encode_names, encode_names_request,
 };
 use crate::kinds::search::message::{
-    decode_ask, decode_request, decode_search, encode_question, encode_search,
+    decode_request, decode_search, encode_question, encode_search,
 };
 use crate::kinds::series::message::{
     decode_series, decode_series_request, decode_sums, encode_series, encode_series_request,
@@ -59,7 +59,6 @@ pub fn check_any(bytes: &[u8]) {
 fn check_question(question: Question) {
     match question {
         Question::Search(question) => check_search_question(Question::Search(question)),
-        Question::Ask(question) => check_search_question(Question::Ask(question)),
         Question::Names(question) => check_names_question(question),
         Question::Series(question) => check_series_question(question),
         Question::Survey(question) => {
@@ -89,14 +88,13 @@ fn check_part(part: &NodePart) {
 
 fn check_search_question(question: Question) {
     let decode = |question| match question {
-        Question::Ask(ask) => decode_ask(ask, TenantId::default(), SHARDS, TIMEOUT_MS),
         Question::Search(search) => decode_request(search, TenantId::default(), SHARDS, TIMEOUT_MS),
         other => panic!("no search: {other:?}"),
     };
     if let Ok((request, part)) = decode(question) {
         check_part(&part);
         assert!((1..=MAX_SEARCH_LIMIT).contains(&request.limit));
-        // Sending may change the form of a query once: the older fields have their own order, and so has its text.
+        // Sending may change the form of a query once: its text has its own order.
         let send = |request: &SearchRequest| decode(encode_question(request, &part)).unwrap();
         let (again, same_part) = send(&request);
         assert_eq!(

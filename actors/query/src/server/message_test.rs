@@ -9,12 +9,11 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
-use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
+use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::{Field, Scope, Spansets, Value};
 use spandrel_model::search::{
     Cursor, FoundSpan, FoundSpanset, FoundTrace, MissingPart, Name, NamesKind, NamesRequest,
-    Receipt, SearchFilter, SearchOrder, SearchRequest, ServiceCount, SpanDetails, TagCondition,
-    TraceState,
+    Receipt, SearchFilter, SearchOrder, SearchRequest, ServiceCount, SpanDetails, TraceState,
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -27,7 +26,7 @@ use crate::kinds::names::message::{
     decode_names, decode_names_request, encode_names, encode_names_request,
 };
 use crate::kinds::search::message::{
-    decode_ask, decode_request, decode_search, encode_question, encode_search,
+    decode_request, decode_search, encode_question, encode_search,
 };
 use crate::kinds::search::page::{FoundPage, Reached};
 use crate::kinds::trace::message::{OpenedPart, OpenedTrace, decode_trace, encode_trace};
@@ -64,45 +63,6 @@ fn cursors() -> impl Strategy<Value = Cursor> {
     })
 }
 
-/// No further condition in half of the cases.
-fn also() -> impl Strategy<Value = Predicate> {
-    let number = (".{0,9}", 0..4_usize, -1e9..1e9).prop_map(|(key, comparison, number)| {
-        let comparisons = [
-            Comparison::Less,
-            Comparison::AtMost,
-            Comparison::AtLeast,
-            Comparison::Greater,
-        ];
-        Test::Number(NumberCondition {
-            key,
-            comparison: comparisons[comparison],
-            number: Number::new(number).unwrap(),
-        })
-    });
-    let text = ".{0,9}";
-    let test = prop_oneof![
-        text.prop_map(Test::Service),
-        text.prop_map(Test::Operation),
-        statuses().prop_map(Test::Status),
-        (0..6).prop_map(|kind| Test::Kind(SpanKind::from_wire(kind))),
-        (any::<u64>(), any::<u64>()).prop_map(|(min, max)| Test::Duration { min, max }),
-        (text, text).prop_map(|(key, value)| Test::Tag(TagCondition { key, value })),
-        text.prop_map(Test::Value),
-        text.prop_map(Test::Exists),
-        number,
-    ];
-    let tree = test
-        .prop_map(Predicate::Test)
-        .prop_recursive(4, 12, 3, |inner| {
-            prop_oneof![
-                vec(inner.clone(), 1..4).prop_map(Predicate::All),
-                vec(inner.clone(), 0..4).prop_map(Predicate::Any),
-                inner.prop_map(|part| Predicate::Not(Box::new(part))),
-            ]
-        });
-    prop_oneof![Just(Predicate::default()), tree]
-}
-
 fn filters() -> impl Strategy<Value = SearchFilter> {
     let tags = vec((".{0,9}", ".{0,9}"), 0..3);
     let conditions = (
@@ -117,12 +77,12 @@ fn filters() -> impl Strategy<Value = SearchFilter> {
         any::<u64>(),
         any::<u64>(),
     );
-    (conditions, numbers, also()).prop_map(
-        |((services, operation, status, tags), (min_duration, max_duration, from, to), also)| {
+    (conditions, numbers).prop_map(
+        |((services, operation, status, tags), (min_duration, max_duration, from, to))| {
             let tags = tags.into_iter().map(|(key, value)| Test::tag(key, value));
             let tests = operation.map(Test::Operation).into_iter();
             let tests = tests.chain(status.map(Test::Status)).chain(tags);
-            let span = Spansets::from(Predicate::all_of([&tests.collect(), &also]));
+            let span = Spansets::from(Predicate::all_of([&tests.collect()]));
             SearchFilter {
                 query: span
                     .with_services(&services)
@@ -312,7 +272,6 @@ proptest! {
         let question = Some(encode_question(&request, &part));
         let message = QueryRequest { question, ..QueryRequest::default() };
         let decoded = match encoded_and_decoded(&message).question.unwrap() {
-            Question::Ask(ask) => decode_ask(ask, TenantId::default(), SHARDS, 7),
             Question::Search(search) => {
                 decode_request(search, TenantId::default(), SHARDS, 7)
             }

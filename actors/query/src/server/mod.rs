@@ -1,6 +1,6 @@
 //! Answers queries of other nodes from the data of this one.
 
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod message_oracle;
 #[cfg(test)]
 mod message_test;
@@ -32,7 +32,7 @@ use crate::coverage::{Gap, Part, missing_in};
 use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
 use crate::kinds::search::continued::{Continuing, encode_continued};
-use crate::kinds::search::message::{decode_ask, decode_request, encode_search};
+use crate::kinds::search::message::{decode_request, encode_search};
 use crate::kinds::series::Summing;
 use crate::kinds::series::message::{CellsRequest, decode_series_request, encode_series};
 use crate::kinds::survey::Counting;
@@ -203,10 +203,6 @@ impl QueryServer {
                 self.search(sender, decode_request(question, tenant, shards, 0)?)
                     .await?
             }
-            Question::Ask(question) => {
-                self.search(sender, decode_ask(question, tenant, shards, 0)?)
-                    .await?
-            }
             Question::Names(question) => {
                 let (request, part) = decode_names_request(question, tenant, shards)?;
                 Answer::Names(encode_names(
@@ -278,10 +274,6 @@ impl QueryServer {
                 let share = Share::of_part(decode_part(asked.part, shards)?);
                 let found = self.read(sender, &question, share).await?;
                 Answer::Continued(encode_continued(&found))
-            }
-            Question::Recall(question) => {
-                let trace_id = self.led_trace(&tenant, &question)?;
-                Answer::Recalled(self.local.recall_kept(&tenant, trace_id).await?)
             }
             Question::Promote(question) => {
                 let trace_id = self.led_trace(&tenant, &question)?;

@@ -53,7 +53,7 @@ impl Store {
         )?)
     }
 
-    /// Waits a moment for the lists of the data of 0.2, and notes if they are not ready.
+    /// Waits a moment for the lists that migrations derive, and notes if they are not ready.
     pub(crate) async fn await_lists(&self) {
         let (storage, cold) = (&self.shared.storage, &self.shared.cold);
         let unexamined = if self.is_local() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::{PartialTraces, may_continue_drop};
+use spandrel_assembler::PartialTraces;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
@@ -65,8 +65,7 @@ impl Store {
                 self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
             }
             let doubted_at = partial.doubted_at.max(partial.unheard_at);
-            self.coverage.lock().may_lack_drops |=
-                doubted_at.is_some_and(matters) || self.port.has_older_keeps();
+            self.coverage.lock().may_lack_drops |= doubted_at.is_some_and(matters);
         }
         let split = if wanted.is_of_series {
             self.traces_of_split_shards(wanted.checked_to).await?
@@ -162,11 +161,7 @@ impl<'a> Naming<'a> {
                     self.store.coverage.lock().may_lack_drops |= is_elsewhere && is_any_down;
                     continue;
                 }
-                let was_dropped = trace.dropped_from.is_some() && !trace.is_dropped;
-                if is_elsewhere
-                    || trace.has_missed_drop
-                    || (was_dropped && partial.has_older_primary)
-                {
+                if is_elsewhere || trace.has_missed_drop {
                     self.add(trace.trace_id, trace.start);
                 }
                 all.push(((*shard, trace.trace_id), trace.start));
@@ -252,7 +247,7 @@ impl<'a> Naming<'a> {
     }
 
     /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard. A
-    /// primary may not have known of these, if a node was down or ran 0.2.
+    /// primary may not have known of these, if a node was down.
     fn add_dropped(&mut self) -> Result<(), Fault> {
         let store = self.store;
         let has_peers = store.port.cluster.borrow().nodes.len() > 1;
@@ -261,14 +256,12 @@ impl<'a> Naming<'a> {
             .iter()
             .filter(|shard| has_peers && store.share.part.stored.contains(*shard));
         let shards = BTreeMap::from_iter(lacking.map(|shard| (shard, Lsn(u64::MAX))));
-        let older_until = store.shared.storage.upgrade.lock().older_until;
         let mut frames = store.shared.storage.journal.walk_drops_back();
         while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
             store.check_time()?;
             visit_verdicts(store, frame, &shards, |head, verdict| {
                 let is_divided = |first| {
                     verdict.recall_mark().is_some()
-                        || (verdict.decided_at <= older_until && may_continue_drop(verdict))
                         || (verdict.trigger == Trigger::LateSpan
                             && store.is_elsewhere(head.shard, first))
                 };

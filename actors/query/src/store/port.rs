@@ -65,7 +65,6 @@ impl QueryPort {
                 .into_iter()
                 .chain(part.receipt.cold)
                 .reduce(ColdReads::plus);
-            // A coordinator of 0.2 asks for no archives when it wants to know which ones the node knew at the end.
             if store.archives.get().is_none() && share.sharers > 0 {
                 part.edition = known;
             }

@@ -17,8 +17,6 @@ pub struct FollowerReport {
     pub pressure: u8,
     /// Its disk has no room for spans.
     pub disk_is_full: bool,
-    /// It reads frames whose records were numbered after the frame was built.
-    pub reads_numbered: bool,
 }
 
 /// The last report of each follower.
@@ -44,16 +42,6 @@ impl FollowerReports {
         let states = self.recent_reports().into_iter();
         let full = states.filter(|(_, state)| state.disk_is_full);
         full.map(|(node, _)| node).collect()
-    }
-
-    /// Whether all of these followers can read frames whose records were numbered later, by recent reports.
-    pub fn read_numbered(&self, followers: &[NodeId]) -> bool {
-        let recent_reports = self.recent_reports();
-        let mut followers = followers.iter();
-        followers.all(|node| {
-            let mut reports = recent_reports.iter();
-            reports.any(|(other, state)| other == node && state.reads_numbered)
-        })
     }
 
     fn recent_reports(&self) -> Vec<(NodeId, FollowerReport)> {
@@ -84,20 +72,15 @@ mod tests {
         assert_eq!(followers.highest(), 3);
         followers.record(NodeId(1), pressed(0));
         assert_eq!(followers.highest(), 1);
-        assert!(!followers.read_numbered(&[NodeId(1)]));
         let full = FollowerReport {
             pressure: 0,
             disk_is_full: true,
-            reads_numbered: true,
         };
         followers.record(NodeId(1), full);
         assert_eq!(
             (followers.highest(), followers.with_full_disk()),
             (1, vec![NodeId(1)])
         );
-        assert!(followers.read_numbered(&[]));
-        assert!(followers.read_numbered(&[NodeId(1)]));
-        assert!(!followers.read_numbered(&[NodeId(1), NodeId(2)]));
         tokio::time::sleep(Duration::from_millis(FOLLOWER_PRESSURE_MS)).await;
         assert_eq!(
             (followers.highest(), followers.with_full_disk()),

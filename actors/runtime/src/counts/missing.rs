@@ -21,13 +21,11 @@ fn reason(cause: GapCause) -> &'static str {
     match cause {
         GapCause::Crashed => "the node ended without saving its last counts",
         GapCause::LostShard => "the node lost the lead of a shard while spans were in flight",
-        GapCause::Disk => {
-            "the node could not write its counts, or they were damaged, or a node of version 0.2 has kept the gap without its cause"
-        }
-        GapCause::OldVersion => "the node ran version 0.1, which does not count",
+        GapCause::Disk => "the node could not write its counts, or they were damaged",
+        GapCause::OldVersion => "the node ran a release that did not count",
         GapCause::Removed => "the node was removed before its last counts were copied",
         GapCause::Unread => {
-            "the node could not read the earlier spans of some traces, or ran version 0.2, so late and repeated spans may count twice, and under 0.2 long and old ones at another time"
+            "the node could not read the earlier spans of some traces, so late and repeated spans may count twice"
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Fault injection inside the node, for the simulation: rare but permitted behaviour is triggered on purpose
-//! ("buggification", Zhou et al., FoundationDB, SIGMOD 2021, section 4). Without the feature `buggify`, which only the
-//! simulation enables, none of it is compiled.
+//! ("buggification", Zhou et al., FoundationDB, SIGMOD 2021, section 4). Only the simulation triggers anything, and
+//! a release build has none of it.
 
-#[cfg(feature = "buggify")]
 use std::sync::Arc;
 
 /// A place in the code where rare behaviour can be triggered.
@@ -140,13 +139,11 @@ impl Site {
 /// Decides where rare behaviour occurs. The default: nowhere.
 #[derive(Clone, Default)]
 pub struct Buggify {
-    #[cfg(feature = "buggify")]
     decide: Option<Arc<dyn Fn(Site) -> bool + Send + Sync>>,
 }
 
 impl Buggify {
     /// The node calls `decide` each time that it reaches a site.
-    #[cfg(feature = "buggify")]
     #[must_use]
     pub fn new(decide: impl Fn(Site) -> bool + Send + Sync + 'static) -> Self {
         Self {
@@ -155,19 +152,10 @@ impl Buggify {
     }
 
     /// Whether the rare behaviour occurs now.
-    #[cfg(feature = "buggify")]
-    #[must_use]
-    pub fn triggers(&self, site: Site) -> bool {
-        self.decide.as_ref().is_some_and(|decide| decide(site))
-    }
-
-    /// Always false in this build.
-    #[cfg(not(feature = "buggify"))]
     #[inline]
     #[must_use]
-    #[allow(clippy::unused_self)] // as in the other build
-    pub fn triggers(&self, _: Site) -> bool {
-        false
+    pub fn triggers(&self, site: Site) -> bool {
+        cfg!(debug_assertions) && self.decide.as_ref().is_some_and(|decide| decide(site))
     }
 
     /// Sleeps for a second if the rare behaviour occurs now.

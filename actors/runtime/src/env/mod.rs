@@ -10,9 +10,11 @@ pub(crate) mod jobs;
 pub(crate) mod memory_store;
 pub(crate) mod page_sizes;
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use spandrel_link::LinkFactory;
 use spandrel_model::ids::UnixNanos;
 use spandrel_storage::archive::limits::OBJECT_BYTES;
@@ -25,6 +27,8 @@ use crate::status::start_phase::StartPhase;
 use buggify::Buggify;
 use cold_store::ColdStores;
 use page_sizes::PageSizes;
+
+type AnyValue = Box<dyn Any + Send>;
 
 pub trait Clock: Send + Sync {
     /// The current time. It may jump in either direction; nothing that must be safe depends on it.
@@ -132,22 +136,32 @@ impl Env {
     /// # Panics
     /// When the work panics: the panic continues in the caller.
     pub async fn block<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        match &self.blocking {
-            BlockingMode::Inline(takes) => {
-                let value = work();
-                let takes = takes();
-                if !takes.is_zero() {
-                    tokio::time::sleep(takes).await;
+        let value = self.block_any(Box::new(move || Box::new(work()))).await;
+        *value
+            .downcast()
+            .unwrap_or_else(|_| unreachable!("the work returns a `T`"))
+    }
+
+    /// One type for all work: otherwise tokio's code for a task would be compiled for each of hundreds of callers.
+    fn block_any(&self, work: Box<dyn FnOnce() -> AnyValue + Send>) -> BoxFuture<'_, AnyValue> {
+        Box::pin(async move {
+            match &self.blocking {
+                BlockingMode::Inline(takes) => {
+                    let value = work();
+                    let takes = takes();
+                    if !takes.is_zero() {
+                        tokio::time::sleep(takes).await;
+                    }
+                    value
                 }
-                value
+                BlockingMode::Threads => match tokio::task::spawn_blocking(work).await {
+                    Ok(value) => value,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    // The runtime is shutting down: the caller no longer needs a result.
+                    Err(_) => std::future::pending().await,
+                },
             }
-            BlockingMode::Threads => match tokio::task::spawn_blocking(work).await {
-                Ok(value) => value,
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is shutting down: the caller no longer needs a result.
-                Err(_) => std::future::pending().await,
-            },
-        }
+        })
     }
 }
 

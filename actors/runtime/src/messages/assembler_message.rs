@@ -7,7 +7,6 @@ use spandrel_assembler::{
 };
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::search::TraceState;
 use spandrel_model::verdict::VerdictRecord;
 use tokio::sync::oneshot;
 
@@ -57,8 +56,8 @@ pub enum AssemblerMessage {
     Connected,
     /// A recall has ended. If it failed: how many tries are left.
     RecallEnded(Option<u32>),
-    /// Appends the spans of a trace that other nodes have, if it has this state. The response says whether there were any.
-    Recall((TenantId, TraceId), TraceState, oneshot::Sender<bool>),
+    /// Appends the spans of a dropped trace that other nodes have. The response says whether there were any.
+    Recall((TenantId, TraceId), oneshot::Sender<bool>),
     Committed(Vec<ShardCommit>),
     /// All records up to this one are committed, including replayed ones.
     CommittedUpTo(Lsn),

@@ -77,17 +77,6 @@ impl OwnPart {
         Self(parts.sum::<f64>() / shards.len().max(1) as f64)
     }
 
-    /// For a node of 0.2, which does not tell its part: one of the mean number of copies, or of the wanted ones.
-    #[must_use]
-    pub fn assumed(state: &ClusterState, bucket: Bucket) -> Self {
-        let held: usize = holders(state, bucket)
-            .values()
-            .map(|it| it.of_any_term.len())
-            .sum();
-        let mean = held as f64 / f64::from(state.shards.max(1));
-        Self(1.0 / mean.max(copies(state) as f64))
-    }
-
     #[must_use]
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // at most `bytes`
     pub fn of(self, bytes: u64) -> u64 {
@@ -167,11 +156,5 @@ mod tests {
     fn an_hour_without_holders_has_the_wanted_copies() {
         let part = OwnPart::new(&state(), NodeId(1), Bucket(6), &ShardSet::all(2));
         assert_eq!(part.of(1_000), 500);
-    }
-
-    #[test]
-    fn surplus_copies_on_older_nodes_are_counted() {
-        let parts = [5, 6].map(|hour| OwnPart::assumed(&state(), Bucket(hour)).of(1_000));
-        assert_eq!(parts, [400, 500]);
     }
 }

@@ -24,8 +24,7 @@ pub enum LossReason {
     /// The sampling policy dropped the trace: one that drops such traces, one whose rate limit was reached, or none that
     /// keeps them.
     Policy(String),
-    /// The dropped trace had an error. This kind counts traces, and [`Self::Policy`] counts their spans. Nodes of 0.2
-    /// ignore it.
+    /// The dropped trace had an error. This kind counts traces, and [`Self::Policy`] counts their spans.
     FailedTraces(String),
 }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use spandrel_model::edits::{Rule, RulesFile};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::SIZE_LIMITS;
-use spandrel_model::otlp::{Rule, RulesFile};
 use spandrel_model::settings::{ClusterSetting, ColdOrigin, Kind, StoredSettings};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
@@ -109,7 +109,7 @@ fn may_have_had(state: &ClusterState, tenant: &TenantId, limit: Limit, since: Un
 mod tests {
     use std::sync::Arc;
 
-    use spandrel_model::otlp::TenantKey;
+    use spandrel_model::edits::TenantKey;
     use spandrel_model::predicate::{Predicate, Test};
     use spandrel_model::query::Spansets;
 

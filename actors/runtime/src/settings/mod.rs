@@ -4,6 +4,5 @@
 pub(crate) mod derived;
 pub mod history;
 pub(crate) mod in_force;
-pub(crate) mod required_version;
 pub(crate) mod rules_in_force;
 pub mod samplers;

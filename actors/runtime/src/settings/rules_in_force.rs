@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use spandrel_model::edits::{Edited, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::otlp::{Edited, Filters, IndexRules, RuleEngine, RulesFile, TenantKey};
+use spandrel_model::query::Filters;
 use spandrel_model::settings::{IndexedKeys, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
 
@@ -180,7 +181,7 @@ mod tests {
         state
     }
 
-    /// A node of 0.1 applied no rule of a file that it could not parse, and stored everything in the clear.
+    /// A node applied no rule of a file that it could not parse, and stored everything in the clear.
     #[test]
     fn rules_of_a_later_version_make_the_node_refuse_exports() {
         let later = "- {key: a, do: encrypt}\n";
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_of_0_1_has_the_version_of_the_document() {
+    fn a_document_without_its_line_has_the_version_of_the_document() {
         let yaml = "- {key: a, do: keyed_hash}\n";
         let numbered = state_with(&format!("# version 3\n{yaml}")).current(Kind::RULES);
         assert_eq!((numbered.version, &*numbered.text), (3, yaml));

@@ -110,16 +110,6 @@ pub struct Storage {
     pub removals: Removals,
     /// The blocks that have yet to list the traces that they continue.
     pub unexamined: Unexamined,
-    pub upgrade: Mutex<Upgrade>,
-}
-
-/// Nodes of 0.2 may decide a trace without knowing that its first spans were dropped.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Upgrade {
-    /// The time until which the cluster may have had such a node.
-    pub older_until: UnixNanos,
-    /// The traces that were kept until then have yet to get those spans.
-    pub has_older_keeps: bool,
 }
 
 impl Storage {
@@ -135,7 +125,6 @@ impl Storage {
             checkpoints: Checkpoints::read(&journal, router.shards()),
             removals: Removals::default(),
             unexamined: Unexamined::default(),
-            upgrade: Mutex::default(),
             router,
             bucket_nanos,
             recovery_window_nanos,

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
 
 #[async_trait]
@@ -20,15 +20,11 @@ pub trait StoredTraces: Send + Sync {
     /// Whether a shard has changed its primary within the recovery window, so that other nodes may have its dropped traces.
     fn is_scattered(&self, shard: ShardId) -> bool;
 
-    /// The node that leads a shard, if it runs 0.2 or 0.1.
-    fn older_primary(&self, shard: ShardId) -> Option<NodeId>;
-
     /// The hours before this one are read from archives.
     fn moved_before(&self) -> Bucket;
 
     /// Fetches a trace with its stored spans from every node that may have some; with `before`, only those that came before
-    /// that record. A node of 0.2 cannot tell them apart, so that fails while the cluster has one. Also returns whether a node
-    /// that has not answered may have dropped further spans.
+    /// that record. Also returns whether a node that has not answered may have dropped further spans.
     ///
     /// # Errors
     /// When no holder of some data can be reached. Data that a node cannot read is listed as missing in the result.

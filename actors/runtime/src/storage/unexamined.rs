@@ -1,5 +1,5 @@
-//! Blocks and archives of 0.2 do not list the traces that they continue. A node derives these lists once, the newest hour
-//! first. Until then a search may judge a trace by one of its parts.
+//! Blocks and archives that are not migrated yet do not list the traces that they continue. A node derives these lists
+//! once, the newest hour first. Until then a search may judge a trace by one of its parts.
 
 use spandrel_model::ids::Bucket;
 use tokio::sync::watch;

@@ -112,18 +112,11 @@ impl AssemblerState {
 
     pub(super) fn looked_up(&mut self, results: LookedUp, step: &Step<'_>) {
         self.lookups.end(results.unreadable);
-        let older = self.older_primary();
         for (tenant, trace_id, found) in results.answers {
             let node = self.shared.node.0;
             tracing::trace!(node, trace = %trace_id, ?found, "looked up an earlier verdict");
             self.state
                 .confirm(&tenant, trace_id, found, step, &mut self.effects);
-            // Such a primary counts late spans as if they were all that their trace has.
-            if let Some(primary) = older
-                && let Some(arrived_at) = self.state.late_since(&tenant, trace_id)
-            {
-                self.shared.counts.losses.note_unread(primary, arrived_at);
-            }
         }
     }
 }

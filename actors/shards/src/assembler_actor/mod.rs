@@ -6,7 +6,6 @@ mod dropped;
 mod effects;
 mod histories;
 mod lookups;
-mod older_primary;
 mod recalls;
 
 use std::sync::atomic::Ordering;
@@ -196,9 +195,7 @@ impl AssemblerState {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
             AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left),
-            AssemblerMessage::Recall(trace, state, reply) => {
-                self.recall_on_request(trace, state, reply, myself)
-            }
+            AssemblerMessage::Recall(trace, reply) => self.recall_on_request(trace, reply, myself),
             AssemblerMessage::Committed(commits) => {
                 commits
                     .into_iter()
@@ -468,9 +465,6 @@ impl AssemblerState {
                 tracing::trace!(node, trace = %span.trace_id, repeated, lsn = lsn.0, "span committed");
             }
         }
-        if own.is_none() && !repeated {
-            self.note_misplaced_counts(batch, rows);
-        }
         let (state, effects) = (&mut self.state, &mut self.effects);
         let applied = if repeated {
             state.apply_repeated(lsn, batch, rows, step, effects)
@@ -512,7 +506,6 @@ impl AssemblerState {
             tracing::trace!(node, %trace, repeated, lsn = lsn.0, ?verdict, ?trigger, ?references, "verdict committed");
         }
         if repeated {
-            self.hold_late_keeps();
             self.state
                 .apply_repeated_verdicts(lsn, records, step, &mut self.effects);
         } else {
@@ -524,7 +517,6 @@ impl AssemblerState {
     fn tick(&mut self, step: &Step<'_>) {
         self.known_verdicts = self.shared.storage.known_verdicts();
         self.resume_recalls();
-        self.hold_late_keeps();
         self.state.hold_back(&self.shared.fair_shares.held_back());
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);

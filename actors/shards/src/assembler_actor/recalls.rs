@@ -10,7 +10,6 @@ use ractor::ActorRef;
 use spandrel_assembler::limits::LATE_KEEP_MS;
 use spandrel_assembler::{MissedDrop, Recall};
 use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
-use spandrel_model::search::TraceState;
 use spandrel_model::verdict::{RecallMark, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 use tokio::sync::oneshot;
@@ -18,7 +17,7 @@ use tokio::sync::oneshot;
 use super::AssemblerState;
 use super::doubts::Doubts;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
-use crate::replication::{Recalled, ShardLog, recall_if, recall_kept, repeat_verdicts};
+use crate::replication::{Recalled, ShardLog, recall_dropped, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
 
 /// The recalls of one shard.
@@ -236,11 +235,10 @@ impl AssemblerState {
         }
     }
 
-    /// Fetches a trace with this state, if other nodes may have it.
+    /// Fetches a dropped trace, if other nodes may have it.
     pub(super) fn recall_on_request(
         &self,
         (tenant, trace_id): (TenantId, TraceId),
-        state: TraceState,
         reply: oneshot::Sender<bool>,
         myself: &ActorRef<AssemblerMessage>,
     ) {
@@ -255,7 +253,7 @@ impl AssemblerState {
         };
         let log = self.log(writer, myself);
         self.shared.spawn_job("recall", async move {
-            let _ = reply.send(recall_if(&log, &*cluster, (&tenant, trace_id), state).await);
+            let _ = reply.send(recall_dropped(&log, &*cluster, (&tenant, trace_id)).await);
         });
     }
 
@@ -321,13 +319,6 @@ impl AssemblerState {
                 self.recalls.waiting.push_back((wanted, RECALL_TRIES));
             }
         }
-    }
-
-    /// A primary of 0.2 gives its recalls up, so this replica remembers them for queries and for the next primary.
-    pub(super) fn hold_late_keeps(&mut self) {
-        let older = self.older_primary();
-        self.state
-            .hold_late_keeps(older.map(|_| self.shared.window_start()));
     }
 
     fn log_failed_recall(&self, Recall(keep): &Recall) {

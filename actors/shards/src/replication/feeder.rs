@@ -262,7 +262,6 @@ fn refused_shards(
             let state = FollowerReport {
                 pressure: u8::try_from(answer.pressure).unwrap_or(u8::MAX).min(3),
                 disk_is_full: answer.disk_is_full,
-                reads_numbered: answer.reads_numbered,
             };
             shared.pressure.followers.record(node, state);
             Ok(answer.refused.iter().map(|refused| refused.shard).collect())

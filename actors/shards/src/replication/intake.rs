@@ -217,7 +217,6 @@ impl Parts {
             },
         };
         wire::ForwardAnswer {
-            takes_several: true,
             full_traces: full_traces(&self.shared),
             ..answer
         }
@@ -495,7 +494,6 @@ impl ReplicateReply {
             refused: refused.collect(),
             pressure: u32::from(self.shared.pressure.own()),
             disk_is_full: self.shared.pressure.disk.refuses(),
-            reads_numbered: true,
         };
         let answer = encode(shards_answer::Body::Replicate(answer));
         // If the primary is gone, it will send its frames again.

@@ -33,6 +33,6 @@ pub(crate) use attach::{Attachment, CaughtUp, attach};
 pub(crate) use feeder::{FedFrame, Feeder, FeederArguments, FeederMessage};
 pub(crate) use intake::{BeginShard, Begun, Intake, Refusals, ReplicateReply, growth};
 pub(crate) use keeper::{Keeper, KeeperArguments};
-pub(crate) use recall::{Recalled, recall, recall_if, recall_kept, repeat_verdicts};
+pub(crate) use recall::{Recalled, recall, recall_dropped, recall_kept, repeat_verdicts};
 pub(crate) use recent_verdicts::RecentVerdicts;
 pub(crate) use resync::{ShardLog, resync};

@@ -13,8 +13,8 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::TraceState;
-use spandrel_model::verdict::{Verdict, VerdictRecord};
-use spandrel_runtime::{Stage, StoredTraces};
+use spandrel_model::verdict::VerdictRecord;
+use spandrel_runtime::StoredTraces;
 
 use super::resync::{ShardLog, acknowledged, append_repeated, send_verdicts, spans_acknowledged};
 use crate::error::ReplicationError;
@@ -66,36 +66,19 @@ pub(crate) async fn recall(
     })
 }
 
-/// The same for a trace that has a state. Returns false if it has another, if no span was appended, or if a kept one may
-/// have further spans.
-pub(crate) async fn recall_if(
+/// The same for a dropped trace. Returns false if it has another state, or if no span was appended.
+pub(crate) async fn recall_dropped(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
     (tenant, trace): (&TenantId, TraceId),
-    state: TraceState,
 ) -> bool {
     match cluster.fetch_stored(tenant, trace, None).await {
-        Ok((TraceLookup::Found(answer), is_unheard)) if answer.state == state => {
+        Ok((TraceLookup::Found(answer), _)) if answer.state == TraceState::Dropped => {
             let appended = append_all(log, tenant, answer).await;
             appended.is_ok_and(|spans| spans > 0)
-                && (state != TraceState::Kept
-                    || (repeat_known_keep(log, tenant, trace).await.is_ok() && !is_unheard))
         }
         _ => false,
     }
-}
-
-/// Repeats the keep of a trace if this journal has it. Otherwise the primary decides the recalled spans anew.
-async fn repeat_known_keep(
-    log: &ShardLog,
-    tenant: &TenantId,
-    trace: TraceId,
-) -> Result<(), ReplicationError> {
-    let (shared, shard, tenant) = (Arc::clone(&log.shared), log.shard, tenant.clone());
-    let find = move || shared.storage.journal.verdict(shard, &tenant, trace);
-    let verdict = log.shared.block(Stage::Frame, find).await?;
-    let keep = verdict.filter(|one| one.verdict == Verdict::Keep);
-    repeat_verdicts(log, &Vec::from_iter(keep.map(|one| one.marked(None)))).await
 }
 
 async fn try_recall(

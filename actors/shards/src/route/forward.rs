@@ -6,7 +6,7 @@
 //! have changed, when it cannot take one of the shards, when a follower cannot read such frames, or when a frame is
 //! below [`FORWARDED_FRAME_BYTES`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +33,6 @@ use crate::writer::{DISK_RESERVE, FRAME_LEVEL, NOT_DURABLE, Ticket, disk_reserve
 pub(crate) struct Forwards {
     waiting: Mutex<Waiting>,
     builders: Mutex<Vec<FrameBuilder>>,
-    /// The nodes that accept several frames in one message, according to their last responses.
-    take_several: Mutex<BTreeSet<NodeId>>,
 }
 
 #[derive(Default)]
@@ -72,16 +70,6 @@ impl Forwards {
         let mut waiting = self.waiting.lock();
         waiting.is_fetch_scheduled = false;
         waiting.take()
-    }
-
-    /// Notes whether a node accepts several frames in one message.
-    fn set_takes_several(&self, node: NodeId, takes_several: bool) {
-        let mut nodes = self.take_several.lock();
-        if takes_several {
-            nodes.insert(node)
-        } else {
-            nodes.remove(&node)
-        };
     }
 }
 
@@ -154,8 +142,7 @@ impl Dispatcher {
         } else {
             FORWARDED_FRAME_BYTES
         };
-        let here = self.shared.node;
-        let build = move || forwards.build(here, &cluster, &packed, least);
+        let build = move || forwards.build(&cluster, &packed, least);
         let calls = match self.shared.compute(Stage::Frame, bytes, build).await {
             Ok(calls) => calls,
             Err(error) => {
@@ -241,13 +228,8 @@ impl Dispatcher {
         let Ok(Some(wire::shards_answer::Body::Forward(answer))) = answer else {
             return Ok(None);
         };
-        self.forwards.set_takes_several(node, answer.takes_several);
         let full = answer.full_traces.into_iter().filter_map(from_wire);
         self.shared.quotas.full_traces.learn(full);
-        if frames.len() > 1 && !answer.takes_several {
-            // The node was restarted with an older version, which has read only one of the frames.
-            return Ok(None);
-        }
         if !answer.unavailable.is_empty() {
             return Err(match answer.code.as_str() {
                 // The primary has lost its shards or is stopping. The next one accepts the spans, and recognises those
@@ -290,7 +272,6 @@ impl Forwards {
     /// Builds the frames for each primary, grouped by call.
     fn build(
         &self,
-        here: NodeId,
         cluster: &ClusterState,
         parcels: &[Parcel],
         least: usize,
@@ -311,8 +292,7 @@ impl Forwards {
         let mut calls = Vec::new();
         for (node, parts) in nodes {
             let frames = pack(&mut builder, cluster, &parts, least)?;
-            let several = node == here || self.take_several.lock().contains(&node);
-            let calls_of_node = group_into_calls(frames, several).into_iter();
+            let calls_of_node = group_into_calls(frames).into_iter();
             calls.extend(calls_of_node.map(|frames| (node, frames)));
         }
         let mut idle = self.builders.lock();
@@ -352,21 +332,17 @@ mod tests {
     }
 
     #[test]
-    fn several_frames_go_in_one_call_if_the_node_accepts_them() {
-        let (settings, cluster, here) = (settings(), cluster(), NodeId(1));
+    fn several_frames_go_in_one_call() {
+        let (settings, cluster) = (settings(), cluster());
         let forwards = Forwards::default();
         let parcels: Vec<Parcel> = (0..8).map(|_| parcel(&settings, 200).0).collect();
         let calls = || {
-            let calls = forwards.build(here, &cluster, &parcels, 0).unwrap();
+            let calls = forwards.build(&cluster, &parcels, 0).unwrap();
             assert!(calls.iter().all(|(node, _)| *node == NodeId(2)));
             let frames = calls.iter().map(|(_, frames)| frames.len());
             frames.collect::<Vec<_>>()
         };
         // given shards of one node with two sets of followers
-        assert_eq!(calls(), [1, 1]);
-        forwards.set_takes_several(NodeId(2), true);
         assert_eq!(calls(), [2]);
-        forwards.set_takes_several(NodeId(2), false);
-        assert_eq!(calls(), [1, 1]);
     }
 }

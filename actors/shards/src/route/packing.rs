@@ -42,13 +42,13 @@ impl PackedFrame {
     }
 }
 
-/// Groups frames into calls: one in each, unless the node accepts several.
-pub(super) fn group_into_calls(frames: Vec<PackedFrame>, several: bool) -> Vec<Vec<PackedFrame>> {
+/// Groups frames into calls.
+pub(super) fn group_into_calls(frames: Vec<PackedFrame>) -> Vec<Vec<PackedFrame>> {
     let (mut calls, mut bytes): (Vec<Vec<PackedFrame>>, _) = (Vec::new(), 0);
     for frame in frames {
         bytes += frame.bytes();
         match calls.last_mut() {
-            Some(call) if several && bytes <= REPLICATE_MESSAGE_BYTES => call.push(frame),
+            Some(call) if bytes <= REPLICATE_MESSAGE_BYTES => call.push(frame),
             _ => {
                 bytes = frame.bytes();
                 calls.push(vec![frame]);

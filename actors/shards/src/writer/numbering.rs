@@ -90,7 +90,7 @@ impl WriterState {
                 return None;
             }
         }
-        common.filter(|followers| self.shared.pressure.followers.read_numbered(followers))
+        common
     }
 
     fn takes_spans(&self) -> bool {

@@ -1,7 +1,6 @@
 //! Erases traces from the store. An archive with one becomes a block again, without it, and that is archived. The manifest
 //! changes when the new objects have been read back, and the old ones then go as [`strays`].
 
-mod misfiled;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ use spandrel_storage::block::{BlockError, BlockStore, BlockWrite, FrozenBlock};
 use spandrel_storage::values::ValueIndex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) use self::misfiled::Healing;
 use super::error::ColdError;
 use super::{ColdNode, OwnStore};
 use crate::erasure::Progress;
@@ -171,7 +169,7 @@ impl ColdNode {
     }
 
     /// Replaces an archive by one without erased traces and misfiled fragments, which is built in an empty directory.
-    async fn replace_archive(
+    pub(in crate::cold) async fn replace_archive(
         &self,
         own: &OwnStore,
         head: &Arc<Head>,
@@ -201,7 +199,7 @@ impl ColdNode {
 
     /// The first of these parts that one request gives, without erased traces and misfiled fragments. Also returns whether they had any, and
     /// their number.
-    async fn read_parts(
+    pub(in crate::cold) async fn read_parts(
         &self,
         store: &Store,
         head: &Arc<Head>,

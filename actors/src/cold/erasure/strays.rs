@@ -17,7 +17,7 @@ use crate::limits::{COLD_CHANGE_ATTEMPTS, COLD_SILENCE_MS, STRAYS_AT_ONCE};
 
 impl ColdNode {
     /// It fails unless the catalogue knows every archive of the tenant.
-    pub(super) async fn delete_strays(&self, tenant: &TenantId) -> Result<(), ColdError> {
+    pub(in crate::cold) async fn delete_strays(&self, tenant: &TenantId) -> Result<(), ColdError> {
         let (own, mut with_strays) = (self.store_of_leader().await?, Vec::new());
         for day in own.store.folders(&names::tenant_folder(tenant)).await? {
             if !self.strays(&own.store, tenant, &day).await?.is_empty() {

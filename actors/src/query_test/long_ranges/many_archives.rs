@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use spandrel_model::error::PortError;
 use spandrel_model::search::Receipt;
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_model::tenancy::{Author, Consent};
 use spandrel_model::varint::put_varint;
 use spandrel_query::limits::QUERY_CREDIT_BYTES;
@@ -13,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::Node;
 use crate::query_test::cluster::support::cold::move_now;
-use crate::query_test::cluster::support::members::{Cluster, address, stop_all};
+use crate::query_test::cluster::support::members::Cluster;
 use crate::query_test::cluster::support::{HOUR, TestNode};
 use crate::query_test::cluster::{id, tenant, uncached};
 use crate::query_test::cold::{Watched, keep, next_hour, one_node};
@@ -172,14 +171,4 @@ async fn heads_of_21600_parts_stay_within_the_credit() {
     assert!(receipt.missing[0].reason.contains("no memory"));
     drop(taken);
     node.node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_bound_cannot_be_set_beside_a_node_that_would_ignore_it() {
-    let cluster = Cluster::new();
-    cluster.network.set_version(&address(3), VERSION_0_2);
-    let nodes = cluster.three().await;
-    let refused = limit_requests(&nodes[0], 500).await.unwrap_err();
-    assert_eq!(refused.code, "older_nodes");
-    stop_all(nodes).await;
 }

@@ -10,10 +10,8 @@ use spandrel_actors::membership::NodeStart;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_SERIES;
 use spandrel_model::policy::KEEP_ALL_POLICY;
-use spandrel_model::ports::Query;
 use spandrel_model::query::Value;
 use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_runtime::BlockingMode;
 use spandrel_test_spans::{int, text};
 use xxhash_rust::xxh3::xxh3_128;
@@ -23,7 +21,7 @@ use super::survey_sampled::check_surveys;
 use crate::query_test::cluster::support::TestNode;
 use crate::query_test::cluster::support::cold::move_now;
 use crate::query_test::cluster::support::members::{Cluster, move_shards, stop_all};
-use crate::query_test::cluster::{ALONE, TestCluster, uncached};
+use crate::query_test::cluster::uncached;
 use crate::query_test::cold::settle;
 use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
 use crate::query_test::series_cold::one_node;
@@ -250,19 +248,4 @@ async fn replicas_sample_their_own_spans_and_rank_many_values() {
             .any(|one| one.labels[0].1 == Value::from("frequent"))
     );
     stop_all(nodes.map(|node| node.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn beside_a_released_node_many_values_are_refused_with_advice() {
-    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
-    let spans = (0..=MAX_SERIES as u64).map(|id| raw(1, id + 1));
-    send_raw(&cluster.nodes[&cluster.primary(1)], spans).await;
-    cluster.set_version(3, VERSION_0_2);
-    let ranked = instant(&format!("{COUNT} by (span:id) | topk(1)"));
-    let message = cluster.query(1).series(ranked).await.unwrap_err().message;
-    assert!(
-        message.contains(&MAX_SERIES.to_string()) && message.contains("version 0.3"),
-        "{message}"
-    );
-    cluster.stop().await;
 }

@@ -198,7 +198,7 @@ impl Digester {
         Some(())
     }
 
-    /// `extent` is the one that searches use. A node of version 0.1 gives none.
+    /// `extent` is the one that searches use.
     fn finish(self, extent: Option<TraceExtent>) -> (Digest, Receipt) {
         let mut digest = self.digest;
         digest.extent = extent.or(self.extent).unwrap_or(digest.extent);

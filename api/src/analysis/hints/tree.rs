@@ -1,7 +1,7 @@
 //! Walks and rewrites the conditions of a query. The parser bounds the depth of each recursion here.
 
-use spandrel_model::otlp::Filters;
 use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::Filters;
 use spandrel_model::query::{Field, Scope, Statement};
 
 use crate::input::conditions::visit_spans;

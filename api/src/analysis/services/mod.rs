@@ -140,7 +140,7 @@ fn unknown_address(nodes: &[dto::MapNode]) -> Option<String> {
     let mut names = without.iter().map(|it| (&it.r#type, &it.name));
     let (_, name) = names.find(|it| with.contains(it))?;
     Some(format!(
-        "the address of some calls to {name} is unknown, because they name none or version 0.2 has counted them: they are \
+        "the address of some calls to {name} is unknown, because they name none or were counted without it: they are \
          shown apart, but may have gone to any of that name"
     ))
 }

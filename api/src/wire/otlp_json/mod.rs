@@ -2,7 +2,7 @@
 //! of many empty objects costs no more than its bytes, and stored text with invalid UTF-8 can still be displayed.
 
 mod left_out;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod oracle;
 mod read;
 mod schema;

@@ -6,7 +6,7 @@
 mod event;
 mod json;
 mod lone_parts;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub(crate) mod oracle;
 mod parts;
 mod write;

@@ -6,12 +6,11 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status, TracesData};
 use proptest::prelude::*;
 use prost::Message;
 use serde_json::{Value, json};
+use spandrel_model::edits::{RuleEngine, RulesFile, TenantKey};
 use spandrel_model::evaluate::{MessageRows, TraceQuery};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::meaning::UNTIMED_KEY;
-use spandrel_model::otlp::{
-    RawContext, RuleEngine, RulesFile, ScanRules, TenantKey, scan_request, service_of,
-};
+use spandrel_model::otlp::{RawContext, ScanRules, scan_request, service_of};
 use spandrel_model::query::Statement;
 use spandrel_model::traceql::parse;
 use spandrel_test_spans::{int, pair, text};

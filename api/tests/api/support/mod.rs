@@ -380,7 +380,7 @@ impl Admin for Fake {
             retention_seconds: 604_800,
             expiry_paused_because: None,
             paging_fails_because: None,
-            oldest_release: "0.1".to_owned(),
+            oldest_release: "0.4".to_owned(),
             bounds: Vec::new(),
         }
     }

@@ -155,7 +155,7 @@ test("a request to GraphQL without a name is slow among its like", () =>
     }
   }));
 
-// The doubt about a node of 0.2 took the place of this sentence.
+// The doubt about dropped spans took the place of this sentence.
 test("an empty result says so beside a doubt", () =>
   stage.withPage(async (page) => {
     await page.route(/traces\/search/, async (route) => {

@@ -81,10 +81,9 @@ class ComparePage {
   async findUsual(query) {
     const [service, operation] = [query.get("service"), query.get("operation")];
     const at = Date.parse(query.get("at") ?? "");
-    // Addresses of earlier releases have `from` and `to` instead.
     const [from, to] = at
       ? [at - NEAR_MS, at + NEAR_MS].map((time) => new Date(time).toISOString())
-      : [query.get("from"), query.get("to")];
+      : [];
     const limit = String(CANDIDATES);
     fill(byId("message"), "Looking for a usual trace of the same operation…");
     try {

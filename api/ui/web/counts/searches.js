@@ -18,7 +18,7 @@ const BUCKET_START = 2 ** (-1 / 8);
 const SLOW_CONDITION_BYTES = 1500;
 const UNNAMED = "(unnamed)";
 const TEMPORARY = "(temporary)";
-/** The counts of version 0.2 have this namespace and environment. */
+/** The namespace and environment of counts that were stored without them. */
 const UNKNOWN = "(unknown)";
 
 // The attributes from which a node takes the ends of edges. tests/keys.test.js compares them with the scanner's.

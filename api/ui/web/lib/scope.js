@@ -41,7 +41,7 @@ export async function offerScopes() {
   asked.append("by", "namespace");
   /** @type {import("../counts/types.js").Statistics | null} */
   const counts = await ask(address("/v1/services/statistics", asked)).catch(() => null);
-  // No search can select what version 0.2 has counted, or what exceeded a bound.
+  // No search can select what was counted without a scope, or what exceeded a bound.
   const named =
     counts?.series.filter(({ environment = "" }) => !/^\((unknown|other)\)$/.test(environment)) ??
     [];

@@ -41,9 +41,7 @@ export async function drawOutcomes() {
  */
 function row({ policy, traces, spans, errors, examples: ids = [] }, verb, number) {
   const isDropped = verb === "dropped by";
-  const unnamed = isDropped
-    ? "dropped: no match, sampled out or over a limit"
-    : "kept, said by a node of an older version";
+  const unnamed = isDropped ? "dropped: no match, sampled out or over a limit" : "kept";
   const search = address("/", { include: "dropped", selected: "all", last: "1h" });
   return [
     policy ? [`${verb} `, foreign(oneLine(policy))] : unnamed,

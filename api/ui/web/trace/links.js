@@ -1,8 +1,8 @@
 // Links from a span to other tools, such as its logs. The node has checked their templates: the first part fixes the
-// scheme and the host (`storage/model/src/settings/span_links`).
+// scheme and the host (`storage/model/src/control/settings/span_links`).
 
 import { address } from "../lib/address.js";
-import { ask, message, Refusal } from "../lib/api.js";
+import { ask, message } from "../lib/api.js";
 import { element, foreign } from "../lib/dom.js";
 import { nanosOf } from "../lib/format.js";
 import { session, tenantOf } from "../lib/session.js";
@@ -36,8 +36,6 @@ export async function loadLinks() {
     const tenant = known && tenantOf(known);
     return (subject) => links.map((template) => link(template, subject, tenant));
   } catch (error) {
-    // During an upgrade an older node may answer. Such a cluster has no links.
-    if (error instanceof Refusal && error.status === 404) return () => [];
     return () => [element("span", { class: "error" }, `Links are missing: ${message(error)}`)];
   }
 }

@@ -13,8 +13,7 @@ use crate::waterfall::escape;
 
 /// Interval at which the progress of a leaving node is checked.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
-/// Checks for which a node without replicas waits to lose its vote: an election takes less. A leader of 0.2 may never
-/// take the vote away.
+/// Checks for which a node without replicas waits to lose its vote: an election takes less.
 const VOTE_CHECKS: u32 = 10;
 
 /// Drains the node at the given address, and waits until it has no shards and no older data that other nodes need.

@@ -12,9 +12,8 @@ use prost::Message;
 use serde_json::json;
 use spandrel_api::client::{Client, NamesParameters};
 use spandrel_model::amount::counted;
+use spandrel_model::edits::{IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{IndexRules, RuleEngine, RulesFile, TenantKey};
-use spandrel_model::settings::{ClusterSetting, VERSION_0_1};
 
 use self::paths::Paths;
 use super::misspelled::warn_of_services;
@@ -96,14 +95,6 @@ pub async fn run(command: RulesCommand) -> anyhow::Result<()> {
 async fn apply(file: &Path, args: &ClientArgs) -> anyhow::Result<()> {
     let (yaml, rules) = setting::read::<RulesFile>(file)?;
     let client = connect(args).await?;
-    if rules.link_version() > VERSION_0_1 {
-        // Such a node would accept a rule for the status message, and ignore it.
-        anyhow::ensure!(
-            !client.status().await?.version.starts_with("0.1."),
-            "{} runs version 0.1, which cannot apply masks, `no_index`, and rules for the status message or `spandrel.name`: upgrade all nodes first",
-            client.addr()
-        );
-    }
     let before = client.rules().await?.yaml;
     warn(&warnings_in_cluster(&client, &rules, &before).await?);
     if rules.removes_all(&before) {
@@ -132,7 +123,7 @@ async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow:
             "the file was not compared with the tenants and the policy of a cluster: {error}"
         );
     }
-    // A node of 0.1 has no such setting, and the token of one tenant may not read it.
+    // The token of one tenant may not read this setting.
     if let Ok(client) = &client
         && let Ok(indexed) = client.indexed_keys().await
     {
@@ -164,7 +155,7 @@ fn is_confirmed(question: &str) -> io::Result<bool> {
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// Compares rules with the tenants, the sampling policy and the search index. A node of 0.1 does not do that itself.
+/// Compares rules with the tenants, the sampling policy and the search index.
 async fn warnings_in_cluster(
     client: &Client,
     rules: &RulesFile,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use opentelemetry_proto::tonic::common::v1::AnyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use spandrel_model::edits::{Edit, RulesFile};
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{Edit, RulesFile};
 
 /// Most paths that are named for one rule.
 const NAMED_PATHS: usize = 3;

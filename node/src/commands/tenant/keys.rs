@@ -9,10 +9,9 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use serde::Serialize;
-use spandrel_api::client::ClientError;
 use spandrel_api::dto::TenantKeysResponse;
 use spandrel_model::amount::counted;
-use spandrel_model::otlp::template;
+use spandrel_model::edits::template;
 use spandrel_model::tenancy::KeyState;
 
 use crate::cli::ClientArgs;
@@ -48,11 +47,7 @@ pub(super) async fn run(
         Ok(())
     });
     let spans = spans.await?;
-    let index = match node.tenant_keys(&tenant).await {
-        // A node of version 0.1 does not say what it indexes.
-        Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => None,
-        index => Some(index?),
-    };
+    let index = node.tenant_keys(&tenant).await?;
     let report = Report {
         search_keys: search_keys(&node).await?,
         ..seen.report(spans, index)
@@ -85,8 +80,8 @@ struct Report {
     spans: usize,
     keys: Vec<KeyRow>,
     services: Vec<ServiceRow>,
-    /// The answer of the nodes, also about keys that the spans lack; `None` from a node of version 0.1.
-    index: Option<TenantKeysResponse>,
+    /// The answer of the nodes, also about keys that the spans lack.
+    index: TenantKeysResponse,
     /// The keys of the search index, for which `no_index` is refused.
     #[serde(skip)]
     search_keys: Vec<String>,
@@ -152,11 +147,9 @@ impl Seen {
         }
     }
 
-    fn report(self, spans: usize, index: Option<TenantKeysResponse>) -> Report {
+    fn report(self, spans: usize, index: TenantKeysResponse) -> Report {
         let keys = self.keys.into_iter().map(|(key, seen)| KeyRow {
-            index: index
-                .as_ref()
-                .and_then(|index| index.keys.get(&key).copied()),
+            index: index.keys.get(&key).copied(),
             key,
             values: seen.values.len(),
             times: seen.times,
@@ -226,7 +219,7 @@ impl Report {
         if self.keys.len() > SHOWN {
             text += "`--json` lists all keys.\n";
         }
-        text.extend(self.index.as_ref().map(|index| render_index(index, tenant)));
+        text += &render_index(&self.index, tenant);
         text + &self.render_rules(tenant)
     }
 
@@ -235,19 +228,16 @@ impl Report {
         let keys = self.keys.iter().filter(|row| {
             is_unbounded(row.values, row.times) && row.index != Some(KeyState::NoIndex)
         });
-        // A node of version 0.1 has neither `no_index` nor `index remove`.
-        let is_current = self.index.is_some();
         let (searched, keys): (Vec<_>, Vec<_>) =
-            keys.partition(|row| is_current && self.search_keys.contains(&row.key));
+            keys.partition(|row| self.search_keys.contains(&row.key));
         let searched = searched.iter().map(|row| {
             let key = escape(&row.key);
             format!("\n`{key}` has too many values for the search index: take it out with `spandrel index remove`.\n")
         });
         let searched: String = searched.collect();
         let keys = keys.iter().map(|row| {
-            let action = if is_current { "no_index" } else { "drop" };
             let key = quoted(&row.key);
-            format!("- {{key: {key}, do: {action}, tenants: [{tenant}]}}")
+            format!("- {{key: {key}, do: no_index, tenants: [{tenant}]}}")
         });
         let names = self.services.iter();
         let names = names
@@ -308,7 +298,7 @@ mod tests {
     use opentelemetry_proto::tonic::common::v1::any_value::Value;
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-    use spandrel_model::otlp::RulesFile;
+    use spandrel_model::edits::RulesFile;
 
     use super::*;
 
@@ -333,7 +323,11 @@ mod tests {
         seen.add(&TracesData {
             resource_spans: vec![spandrel_test_spans::of_service("gateway", spans)],
         });
-        assert_eq!(seen.report(200, None).render_rules("shop"), "");
+        assert_eq!(
+            seen.report(200, TenantKeysResponse::default())
+                .render_rules("shop"),
+            ""
+        );
     }
 
     #[test]
@@ -365,7 +359,7 @@ mod tests {
             keys: [("region".to_owned(), KeyState::BeyondLimit)].into(),
             ..TenantKeysResponse::default()
         };
-        let report = seen.report(200, Some(index));
+        let report = seen.report(200, index);
         let found: Vec<_> = report
             .keys
             .iter()

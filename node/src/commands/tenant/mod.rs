@@ -297,9 +297,7 @@ fn warn_of_deletion<'a>(applied: &AppliedLimits, mut changes: impl Iterator<Item
 
 fn silent(tenant: &TenantResponse) -> String {
     let silent = tenant.silent_nodes.iter();
-    let lines = silent.map(|node| {
-        format!("node {node} did not answer, or runs an older version: its numbers are missing\n")
-    });
+    let lines = silent.map(|node| format!("node {node} did not answer: its numbers are missing\n"));
     lines.collect()
 }
 

@@ -31,10 +31,6 @@ impl Retries {
         loop {
             tries += 1;
             let error = match call().await {
-                // An upgrade takes longer than a command should wait.
-                Err(error) if error.refusal().is_some_and(|it| it.code == "older_nodes") => {
-                    return Err(error);
-                }
                 Err(error) if error.is_retryable() => error,
                 result => return result,
             };

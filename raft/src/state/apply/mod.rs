@@ -1,9 +1,9 @@
 //! The only function that changes the replicated state. It is pure, so that every node gets the same state from the
 //! same log, and each command is applied in full or not at all.
 
+use spandrel_model::edits::AttributeRule;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_TENANTS};
-use spandrel_model::otlp::AttributeRule;
 
 use super::retired::{SpanLimits, TenantSettings};
 use super::settings::{

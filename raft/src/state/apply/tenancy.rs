@@ -52,6 +52,7 @@ impl ClusterState {
         changes: &[DocumentChange],
         at: UnixNanos,
     ) -> Result<Applied, Conflict> {
+        // Stored logs may have a deletion of `default` in place of a blank entry, which must change nothing.
         if tenant.as_str() == TenantId::DEFAULT || !self.tenants.contains_key(tenant) {
             let rule = "must be known, and not `default`";
             return Err(Conflict::invalid("tenant", rule));

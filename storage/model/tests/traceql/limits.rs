@@ -193,7 +193,6 @@ fn all_values_of_a_variable_fit_into_a_query() {
     assert!(error.contains("too large"), "{error}");
 }
 
-/// Nodes of 0.2 compile the policy file too, and would refuse it.
 #[test]
 fn the_query_of_a_policy_stays_within_the_released_limits() {
     let file = |source: &str| {

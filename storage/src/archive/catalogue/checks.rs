@@ -42,7 +42,7 @@ impl Catalogue {
         self.reading(|_, transaction| {
             let row = transaction
                 .open_table(MISFILED)?
-                .get((id.bucket.0, id.hash))?;
+                .get_owned((id.bucket.0, id.hash))?;
             Ok(Filing::of_row(row.map(|row| row.value())))
         })
     }

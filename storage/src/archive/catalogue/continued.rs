@@ -65,7 +65,7 @@ impl Catalogue {
         })
     }
 
-    /// The archives whose lists it lacks, the oldest first: 0.2 has written them, or has downloaded their heads.
+    /// The archives whose lists it lacks, the oldest first: they or their rows are older than the lists.
     ///
     /// # Errors
     /// When the catalogue cannot be read.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use redb::{ReadTransaction, ReadableDatabase};
+use redb::{ReadTransaction, ReadableDatabase, ReadableTable};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 
 use super::id_files::damaged_file;
@@ -157,7 +157,7 @@ impl Catalogue {
     /// Gives the disk back the room of many merged ids, as after an upgrade or a join. Returns whether it did.
     fn compact(&self) -> Result<bool, ArchiveError> {
         let is_worth_it = self.reading(|files, transaction| {
-            let row = transaction.open_table(FREED)?.get(())?;
+            let row = transaction.open_table(FREED)?.get_owned(())?;
             let freed = row.map_or(0, |row| row.value());
             Ok(freed >= MIN_COMPACTED_BYTES.max(files.ids.bytes() / COMPACTED_SHARE))
         })?;
@@ -167,7 +167,7 @@ impl Catalogue {
         }
         let compacted = self.files.try_alone(|files| {
             files.write(|transaction| change_freed(transaction, |_| 0))?;
-            let compacted = files.database.compact();
+            let compacted = files.database.compact(redb::CompactionMode::Balanced);
             compacted.map_err(|error| BlockError::Database(Box::new(redb::Error::from(error))))
         });
         // An error closes the catalogue, as any other one does.

@@ -6,18 +6,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use redb::StorageBackend;
 
 use super::schema::IdFile;
 use crate::archive::limits::MAX_OPEN_ID_FILES;
 use crate::block::BlockError;
 use crate::byte_cache::ByteCache;
-use crate::disk::{Disk, is_unreadable};
+use crate::disk::{Disk, DiskFile, is_unreadable};
 
 /// Bytes of a group's position.
 pub(super) const POSITION_BYTES: u64 = 8;
 
-type OpenFiles = ByteCache<(u32, u64), Arc<dyn StorageBackend>>;
+type OpenFiles = ByteCache<(u32, u64), Arc<dyn DiskFile>>;
 
 /// The directory with the files. The database names those that count.
 #[derive(Debug)]
@@ -91,17 +90,17 @@ impl IdFiles {
         Ok(bytes)
     }
 
-    fn opened(&self, file: &IdFile) -> io::Result<Arc<dyn StorageBackend>> {
+    fn opened(&self, file: &IdFile) -> io::Result<Arc<dyn DiskFile>> {
         let key = (file.week, file.number);
         if let Some(open) = self.open.lock().get(key) {
             return Ok(open);
         }
-        let open: Arc<dyn StorageBackend> = Arc::from(self.disk.open(&self.path(file))?);
+        let open: Arc<dyn DiskFile> = Arc::from(self.disk.open(&self.path(file))?);
         self.open.lock().insert(key, Arc::clone(&open), 1);
         Ok(open)
     }
 
-    pub(super) fn create(&self, file: &IdFile) -> io::Result<Box<dyn StorageBackend>> {
+    pub(super) fn create(&self, file: &IdFile) -> io::Result<Box<dyn DiskFile>> {
         self.disk.create(&self.path(file))
     }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use redb::{ReadTransaction, StorageBackend};
+use redb::{ReadTransaction, ReadableTable};
 
 use super::Files;
 use super::id_files::{POSITION_BYTES, damaged_file};
@@ -10,6 +10,7 @@ use super::schema::{IDS, IdFile, PLACES, PlacedArchive, WEEKS, Week, damaged};
 use super::write::change_freed;
 use crate::archive::limits::{MAX_MERGED_ARCHIVES, MAX_MERGED_IDS, MERGE_FACTOR, MERGE_STEP_IDS};
 use crate::block::BlockError;
+use crate::disk::DiskFile;
 use crate::values::{IdEntry, IdLayout};
 
 /// The source of some ids.
@@ -36,7 +37,7 @@ pub(super) struct Merge {
     kept: Vec<Range<u64>>,
     pub(super) file: IdFile,
     /// `None` before the first step.
-    out: Option<Box<dyn StorageBackend>>,
+    out: Option<Box<dyn DiskFile>>,
     next_group: u64,
     /// The entries of that group so far.
     entries: Vec<IdEntry>,
@@ -250,7 +251,7 @@ impl Source {
                 }
                 let row = transaction
                     .open_table(IDS)?
-                    .get((id.bucket.0, id.hash, group))?;
+                    .get_owned((id.bucket.0, id.hash, group))?;
                 row.and_then(|row| layout.entries(group, row.value()))
                     .ok_or_else(damaged)
             }

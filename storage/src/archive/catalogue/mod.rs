@@ -8,9 +8,9 @@ mod continued;
 mod directory;
 mod id_files;
 mod merge;
+mod migrate;
 mod read;
 mod schema;
-mod upgrade;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,11 +102,11 @@ impl Catalogue {
     }
 
     fn open_files(&self) -> Result<Files, BlockError> {
-        upgrade::rename_files(&*self.disk, &self.dir)?;
+        migrate::rename_files(&*self.disk, &self.dir)?;
         let database = open_database(&*self.disk, &self.dir, DATABASE, CATALOGUE_CACHE_BYTES)?;
         let transaction = durable(database.begin_write()?)?;
         schema::create_tables(&transaction)?;
-        upgrade::convert_tables(&transaction)?;
+        migrate::convert_tables(&transaction)?;
         let mut hours = BTreeMap::new();
         for row in transaction.open_table(schema::HOURS)?.iter()? {
             let (bucket, row) = row?;

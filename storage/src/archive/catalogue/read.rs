@@ -110,7 +110,7 @@ impl Catalogue {
         self.reading(|_, transaction| {
             let row = transaction
                 .open_table(VOCABULARIES)?
-                .get((id.bucket.0, id.hash))?;
+                .get_owned((id.bucket.0, id.hash))?;
             Ok(row.and_then(|row| Vocabulary::decode(row.value()).ok()))
         })
     }
@@ -125,7 +125,10 @@ impl Catalogue {
         if let Some(head) = cached.filter(|head| head.entry.id == *id) {
             return Ok(Some(head));
         }
-        let Some(row) = transaction.open_table(HEADS)?.get((id.bucket.0, id.hash))? else {
+        let Some(row) = transaction
+            .open_table(HEADS)?
+            .get_owned((id.bucket.0, id.hash))?
+        else {
             return Ok(None);
         };
         let head = Head::decode(row.value()).ok();
@@ -157,7 +160,7 @@ impl Catalogue {
     /// When the catalogue cannot be read.
     pub fn census(&self, bucket: Bucket) -> Result<Option<Census>, ArchiveError> {
         self.reading(|_, transaction| {
-            let row = transaction.open_table(COUNTS)?.get(bucket.0)?;
+            let row = transaction.open_table(COUNTS)?.get_owned(bucket.0)?;
             row.map(|row| decode_census(row.value())).transpose()
         })
     }

@@ -25,7 +25,7 @@ pub(super) const HEADS: TableDefinition<'_, (u32, u128), &[u8]> = TableDefinitio
 pub(super) const VOCABULARIES: TableDefinition<'_, (u32, u128), &[u8]> =
     TableDefinition::new("vocabularies");
 /// By tenant, bucket and hash: the earliest start of the traces that an archive continues, whether one is divided, and
-/// their list. An archive of 0.2 has a row once it is examined, and another one only if it continues traces.
+/// their list. An archive without a list has a row once it is examined, and another one only if it continues traces.
 pub(super) const CONTINUED: TableDefinition<'_, (&str, u32, u128), ContinuedRow> =
     TableDefinition::new("continued");
 type ContinuedRow = (u64, bool, &'static [u8]);

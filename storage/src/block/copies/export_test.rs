@@ -77,7 +77,7 @@ fn a_fragment_is_copied_once_beside_a_copy_that_has_come_back() {
     let [source, other, target] = disks.each_ref().map(|disk| open(disk, 1));
     source.commit(&write("a", 1..2)).unwrap();
     copy(&source, &other);
-    // A node of 0.2 stores it without a comparison.
+    // It is stored without a comparison.
     let back = other.export(BUCKET, &|_| true, NodeId(6), PagePlace::default());
     source.commit(&back.unwrap().write.unwrap()).unwrap();
     copy(&source, &target);
@@ -90,7 +90,7 @@ fn a_fragment_is_copied_once_beside_a_copy_that_has_come_back() {
     }
 }
 
-/// A node of 0.2 sends such fragments, and series and `count()` counted their spans twice.
+/// Stored blocks may have such fragments, and series and `count()` counted their spans twice.
 #[test]
 fn a_fragment_that_comes_with_each_span_twice_is_stored_with_each_once() {
     let mut write = write("a", 1..4);
@@ -171,17 +171,17 @@ fn a_copy_stores_only_the_spans_that_the_fragments_of_its_trace_lack() {
     }
 }
 
-/// A node of 0.2 skips the ids that it has, and compares no spans.
+/// The id of a fragment must not stand for other spans.
 #[test]
-fn the_rest_of_a_copy_does_not_hide_the_whole_from_a_node_of_0_2() {
+fn the_rest_of_a_copy_does_not_hide_the_whole() {
     let disks = [1, 2, 3, 4].map(SimulatedDisk::new);
     let whole = with_spans(&disks[0], 0..3);
     let (first, second) = (with_spans(&disks[1], 0..2), with_spans(&disks[2], 0..1));
-    let released = open(&disks[3], 1);
+    let taker = open(&disks[3], 1);
     let take = |node, holder: &BlockStore, wanted: Wanted<'_>| {
         let part = holder.export(BUCKET, wanted, node, PagePlace::default());
-        released.commit(&part.unwrap().write.unwrap()).unwrap();
-        span_ids(&released, "a", 1).len()
+        taker.commit(&part.unwrap().write.unwrap()).unwrap();
+        span_ids(&taker, "a", 1).len()
     };
     for (node, holder, spans) in [(NodeId(2), first, 1), (NodeId(3), second, 2)] {
         copy_between((NodeId(5), &whole), (node, &holder));

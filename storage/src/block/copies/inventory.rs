@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -293,7 +294,7 @@ pub(super) fn count_pages(
 
 /// A page that the list of pages lacks counts as damaged, because no copy or archive would have its spans.
 fn listed_page(view: &View, place: PagePlace) -> Result<impl PageBytes + use<>, BlockError> {
-    let row = view.table(PAGES)?.get((place.tenant, place.page))?;
+    let row = view.table(PAGES)?.get_owned((place.tenant, place.page))?;
     row.ok_or_else(|| corrupt("list of pages"))?;
     stored_page(view, place.tenant, place.page)
 }

@@ -13,27 +13,12 @@ use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::SUMMARY_BATCH;
 use crate::block::summaries::{self, Batch};
 use crate::block::write::commit::BlockWrite;
-use crate::page::{
-    ContextHash, Digest, EncodedPage, KnownDigest, PageReader, PageVersion, StoredContext,
-};
+use crate::page::{ContextHash, Digest, EncodedPage, KnownDigest, PageReader, StoredContext};
 use crate::wire::{Wire, put_bytes};
 
 const VERSION: u8 = 1;
 
 impl BlockWrite {
-    /// The same spans for a node that reads no page version after `newest`. Newer pages are encoded again.
-    ///
-    /// # Errors
-    /// When a page is malformed, or memory is short.
-    pub fn up_to(mut self, newest: PageVersion) -> Result<Self, BlockError> {
-        for page in self.pages.iter_mut().filter(|page| page.version() > newest) {
-            *page = page
-                .up_to(newest)
-                .map_err(|_| BlockError::Invalid { part: "page" })?;
-        }
-        Ok(self)
-    }
-
     /// Prepares pages from another node, so that other commits need not wait for that: it removes the spans that a fragment
     /// has twice, and derives what a commit stores beside each page.
     ///

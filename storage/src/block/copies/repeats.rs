@@ -1,5 +1,5 @@
-//! Removes spans that a fragment from another node has twice. Queries rely on a fragment having each span once, but a node of
-//! 0.2 joins a fragment with a copy of it that has come back.
+//! Removes spans that a fragment from another node has twice. Queries rely on a fragment having each span once, but an early
+//! block may have joined a fragment with a copy of it that has come back.
 
 use std::collections::BTreeSet;
 

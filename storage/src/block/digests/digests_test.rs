@@ -99,7 +99,7 @@ fn searches_and_series_read_only_the_pages_that_a_range_touches() {
 }
 
 #[test]
-fn a_block_of_0_1_gives_the_same_answers_and_its_new_pages_get_digests() {
+fn a_block_without_digests_gives_the_same_answers_and_its_new_pages_get_digests() {
     let store = three_pages(|transaction| {
         assert!(transaction.delete_table(BOUNDS).unwrap());
         assert!(transaction.delete_table(KEYS).unwrap());
@@ -158,7 +158,12 @@ fn the_golden_rows_are_written_and_each_changed_byte_is_detected() {
     let store = three_pages(|_| {});
     let view = store.view(BUCKET).unwrap();
     for (table, kind, golden) in [(BOUNDS, OF_BOUNDS, bounds), (KEYS, OF_KEYS, keys)] {
-        let row = view.table(table).unwrap().get((0, 1)).unwrap().unwrap();
+        let row = view
+            .table(table)
+            .unwrap()
+            .get_owned((0, 1))
+            .unwrap()
+            .unwrap();
         assert_eq!(row.value(), golden);
         for at in 0..golden.len() {
             let mut changed = golden.to_vec();

@@ -1,7 +1,7 @@
 //! Stores the digests and sums of pages, and answers from them.
 //!
 //! They only save work. A page whose row is missing, damaged or in the wrong place is read itself, as are the pages of
-//! 0.1. The numbers of pages are never reused, so an intact row is never out of date. A commit that meets a damaged tree
+//! early blocks. The numbers of pages are never reused, so an intact row is never out of date. A commit that meets a damaged tree
 //! stops the writes to the block, as with any other table: the file cannot be trusted then.
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::ops::{Bound, Range};
 
-use redb::{AccessGuard, ReadOnlyTable, Table, TableDefinition, WriteTransaction};
+use redb::{OwnedAccessGuard, ReadOnlyTable, Table, TableDefinition, WriteTransaction};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{ALL_KEYS, LocatorKey};
@@ -41,7 +41,7 @@ fn damaged() -> BlockError {
 pub(super) struct Cursor<'c> {
     chunks: &'c Chunks,
     run: u64,
-    chunk: AccessGuard<'static, &'static [u8]>,
+    chunk: OwnedAccessGuard<&'static [u8]>,
     /// The key under which the chunk is stored.
     last: LocatorKey,
     /// The current entry, with the place of its bytes in the chunk; `None` at the end of the run.
@@ -120,10 +120,10 @@ fn read(
     chunks: &Chunks,
     run: u64,
     from: Bound<&LocatorKey>,
-) -> Result<(AccessGuard<'static, &'static [u8]>, LocatorKey, LocatorKey), BlockError> {
+) -> Result<(OwnedAccessGuard<&'static [u8]>, LocatorKey, LocatorKey), BlockError> {
     let from = from.map(|key| row_key(run, key));
     let row = chunks
-        .range::<&RowKey>((from.as_ref(), Bound::Unbounded))?
+        .range_owned((from.as_ref(), Bound::Unbounded))?
         .next();
     let (key, chunk) = row.ok_or_else(damaged)??;
     let last = *key.value().last_chunk().ok_or_else(damaged)?;
@@ -189,5 +189,5 @@ pub(super) fn remove(transaction: &WriteTransaction, runs: Range<u64>) -> Result
     let keys = row_key(runs.start, ALL_KEYS.start())..row_key(runs.end, ALL_KEYS.start());
     let mut table = transaction.open_table(RUNS)?;
     // A misplaced page may yield rows of other runs.
-    Ok(table.retain_in::<&RowKey, _>(&keys.start..&keys.end, |key, _| !keys.contains(key))?)
+    Ok(table.retain_in(&keys.start..&keys.end, |key, _| !keys.contains(key))?)
 }

@@ -2,7 +2,7 @@
 //!
 //! A block begins with a table of them, which every release reads. Trace ids are random, so each new row of a large table
 //! rewrites a leaf of 4 KiB. A block that outgrows the table therefore changes to sorted [runs](runs), which are written
-//! once and merged, if its store [may use them](super::BlockStore::use_runs_from).
+//! once and merged.
 
 mod chunk;
 mod filters;

@@ -85,7 +85,7 @@ impl Runs {
         transaction: &ReadTransaction,
         filters: &RunFilters,
     ) -> Result<Option<Self>, BlockError> {
-        let Some(row) = transaction.open_table(META)?.get(LIST_KEY)? else {
+        let Some(row) = transaction.open_table(META)?.get_owned(LIST_KEY)? else {
             return Ok(None);
         };
         Ok(Some(Self {

@@ -33,7 +33,7 @@ impl Table {
         let rows = if is_all {
             self.0.iter()?
         } else {
-            self.0.range::<&LocatorKey>(keys.start()..=keys.end())?
+            self.0.range(keys.start()..=keys.end())?
         };
         let (mut count, mut order) = (0, KeyOrder::of_table("locator"));
         for row in rows {
@@ -71,8 +71,8 @@ impl Table {
         let key_of = |row: Result<(AccessGuard<'_, &LocatorKey>, _), StorageError>| {
             row.map(|(key, _): (_, AccessGuard<'_, &[u8]>)| *key.value())
         };
-        let before = self.0.range::<&LocatorKey>(..key)?.rev().map(key_of);
-        let behind = self.0.range::<&LocatorKey>(key..)?.map(key_of);
+        let before = self.0.range(..key)?.rev().map(key_of);
+        let behind = self.0.range(key..)?.map(key_of);
         check_place("locator", key, (before, behind), (rows, self.count()?))
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 use spandrel_model::summary::TraceSummary;
 

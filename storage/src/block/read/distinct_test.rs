@@ -23,8 +23,8 @@ fn probability(number: u64) -> u64 {
     CERTAIN >> number
 }
 
-/// Commits some of the three spans of a trace, chosen by the bits of `which`. Without `is_marked` the page is stored as
-/// Spandrel 0.1 does it.
+/// Commits some of the three spans of a trace, chosen by the bits of `which`. Without `is_marked` the page is stored
+/// without marks, as early blocks have it.
 fn commit(store: &BlockStore, (bucket, number, id): (u32, u64, u64), which: u8, is_marked: bool) {
     let (all, contexts, mut builder) = (spans(number), contexts(), PageBuilder::new());
     let chosen = (0..3).filter(|at| which >> at & 1 == 1).map(|at| PageSpan {
@@ -166,23 +166,24 @@ fn a_snapshot_shows_no_later_commit() {
 
 /// The golden file is a page with marks, which all later versions must read.
 #[test]
-fn the_golden_page_with_marks_can_be_read_and_written() {
+fn the_golden_page_with_marks_is_read_like_a_new_one() {
     let golden = Bytes::from_static(include_bytes!("../../page/testdata/page_v1_marks.bin"));
     let mark = |head: &FragmentHead| FragmentMark {
         probability: probability(head.shard.0.into()),
         is_original: head.shard.0 != 1,
     };
     let page = page(0..3);
-    assert_eq!(page.marked(&mark).unwrap(), golden);
-    let mut reader = PageReader::open(&golden).unwrap();
-    let marks = page.fragments.iter().map(|fragment| mark(&fragment.head));
-    assert_eq!(reader.marks().unwrap(), Some(marks.collect()));
-    let mut rebuilt = Vec::new();
-    let all = Vec::from_iter(&page.fragments);
-    reader
-        .visit_all(&all, &mut |_, span| rebuilt.push(span.span.to_vec()))
-        .unwrap();
-    assert_eq!(rebuilt, [0, 1, 2].map(spans).concat());
+    for bytes in [&golden, &page.marked(&mark).unwrap()] {
+        let mut reader = PageReader::open(bytes).unwrap();
+        let marks = page.fragments.iter().map(|fragment| mark(&fragment.head));
+        assert_eq!(reader.marks().unwrap(), Some(marks.collect()));
+        let mut rebuilt = Vec::new();
+        let all = Vec::from_iter(&page.fragments);
+        reader
+            .visit_all(&all, &mut |_, span| rebuilt.push(span.span.to_vec()))
+            .unwrap();
+        assert_eq!(rebuilt, [0, 1, 2].map(spans).concat());
+    }
 
     let mut damaged = golden.to_vec();
     *damaged.last_mut().unwrap() ^= 1;

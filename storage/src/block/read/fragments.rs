@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 
-use redb::ReadOnlyTable;
+use redb::{ReadOnlyTable, ReadableTable};
 use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{Bucket, SpanId, UnixNanos};
 use spandrel_model::otlp::RawContext;

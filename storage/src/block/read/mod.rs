@@ -15,6 +15,7 @@ pub(crate) mod snapshot;
 pub(crate) mod stored_page;
 pub(crate) mod usage;
 
+use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawValue, visit_context_scopes};
 use spandrel_model::query::Scope;
@@ -171,7 +172,7 @@ impl BlockStore {
             let first = resource_key(tenant, ContextHash([0; 16]));
             let last = resource_key(tenant, ContextHash([u8::MAX; 16]));
             let mut order = KeyOrder::of_table("resource");
-            for row in view.table(RESOURCES)?.range::<&[u8; 18]>(&first..=&last)? {
+            for row in view.table(RESOURCES)?.range(&first..=&last)? {
                 let (key, stored) = row?;
                 let key = *key.value();
                 order.check(key, (first..=last).contains(&key))?;

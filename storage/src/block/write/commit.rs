@@ -7,13 +7,13 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
 use super::marks::Marks;
-use super::misfiled::note_checked;
 use crate::block::continued::note_listed;
 use crate::block::digests::put_digest;
 use crate::block::digests::sums::remove_sums;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
 use crate::block::locators::{Changes, Locators};
+use crate::block::migrate::misfiled::note_checked;
 use crate::block::open_files::Opened;
 use crate::block::schema::{
     CHUNKS, FILTER, LOCATOR, Located, META, META_KEY, Meta, PAGES, RESOURCES, SUMMARIES, TENANTS,

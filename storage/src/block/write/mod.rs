@@ -3,7 +3,6 @@
 pub(crate) mod builder;
 pub(crate) mod commit;
 pub(crate) mod marks;
-pub(crate) mod misfiled;
 pub(crate) mod prune;
 pub(crate) mod rewrite;
 #[cfg(test)]

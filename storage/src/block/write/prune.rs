@@ -102,7 +102,7 @@ fn copy_without(
     copy(view, &transaction, TENANTS, |_| true)?;
     copy(view, &transaction, PAGES, |(tenant, _)| stays(tenant))?;
     for digests in [BOUNDS, KEYS, SUMS] {
-        // Blocks of 0.1 have none, and damaged ones must not keep spans on the disk.
+        // Early blocks have none, and damaged ones must not keep spans on the disk.
         until_damage(|| copy(view, &transaction, digests, |(tenant, _)| stays(tenant)))?;
     }
     copy(view, &transaction, CHUNKS, |(tenant, _, _)| stays(tenant))?;

@@ -17,8 +17,7 @@ use crate::block::copies::damaged::fragments_on;
 use crate::block::copies::export::{PagePlace, tenant_name, whole_page};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
-use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES, TABLE_LOCATORS};
-use crate::block::locators::Locators;
+use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES};
 use crate::block::schema::{META, PAGES, TENANTS, locator_key};
 use crate::block::store::{BlockOptions, BlockStore};
 use crate::page::EncodedPage;
@@ -109,9 +108,6 @@ impl BlockRewrite {
         let old = store.file(bucket)?;
         let sequence = old.meta().last_sequence;
         let draft = store.draft(dir, bucket)?;
-        if matches!(old.view(&store.open)?.locators()?, Locators::Runs(_)) {
-            draft.use_runs_from(TABLE_LOCATORS);
-        }
         Ok(Self {
             draft,
             old,

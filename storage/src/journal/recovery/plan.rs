@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use redb::StorageBackend;
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
 
 use super::salvage::Scan;
+use crate::disk::DiskFile;
 use crate::journal::frame::Frame;
 use crate::journal::record::LsnRange;
 use crate::journal::slice::rows::FrameRow;
@@ -93,11 +93,7 @@ struct Intact {
     received_at: Option<UnixNanos>,
 }
 
-fn read_intact(
-    scan: &Scan,
-    sequence: u64,
-    file: &dyn StorageBackend,
-) -> io::Result<Option<Intact>> {
+fn read_intact(scan: &Scan, sequence: u64, file: &dyn DiskFile) -> io::Result<Option<Intact>> {
     let bytes = match scan.get(sequence) {
         Some(found) => found.read(file)?,
         None => None,
@@ -121,7 +117,7 @@ impl Plan {
     /// duplicates are recognised.
     pub(crate) fn of_tail(
         scan: &Scan,
-        file: &dyn StorageBackend,
+        file: &dyn DiskFile,
         known: &Known,
         now: UnixNanos,
     ) -> io::Result<Self> {
@@ -148,7 +144,7 @@ impl Plan {
     /// All frames between the known ones before and after a damaged slice.
     pub(crate) fn of_all(
         scan: &Scan,
-        file: &dyn StorageBackend,
+        file: &dyn DiskFile,
         known: &Known,
         after: Option<&FollowingFrames>,
         now: UnixNanos,

@@ -14,12 +14,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use redb::StorageBackend;
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
 
 use super::plan::{FollowingFrames, Known, Plan, Planned};
 use super::salvage::Scan;
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::journal::error::{Corruption, JournalError};
 use crate::journal::frame::Frame;
 use crate::journal::frame::encoded::VerdictKey;
@@ -134,7 +133,7 @@ impl Repair<'_> {
         &self,
         id: u64,
         path: &Path,
-        file: &dyn StorageBackend,
+        file: &dyn DiskFile,
         scan: &Scan,
         plan: &Plan,
         known: &Known,
@@ -156,7 +155,7 @@ impl Repair<'_> {
     fn store(
         &self,
         slice: &Slice,
-        file: &dyn StorageBackend,
+        file: &dyn DiskFile,
         scan: &Scan,
         plan: &Plan,
         carried: &BTreeMap<ShardId, Lsn>,
@@ -202,11 +201,7 @@ impl Repair<'_> {
     }
 }
 
-fn read(
-    planned: &Planned,
-    file: &dyn StorageBackend,
-    scan: &Scan,
-) -> Result<RecoveredFrame, StoreError> {
+fn read(planned: &Planned, file: &dyn DiskFile, scan: &Scan) -> Result<RecoveredFrame, StoreError> {
     let mut recovered = RecoveredFrame {
         row: planned.row.clone(),
         bytes: Vec::new(),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use memchr::memmem::Finder;
-use redb::StorageBackend;
 
+use crate::disk::DiskFile;
 use crate::journal::slice::piece::{HEADER_BYTES, MARK_BYTES, PieceHead, PieceSeal};
 use crate::limits::{FRAME_CHUNK_BYTES, MAX_FRAME_BYTES, SALVAGE_WINDOW_BYTES};
 
@@ -31,7 +31,7 @@ pub(crate) struct Found {
 impl Scan {
     /// Searches a file for frames with a sequence of at least `from`. For earlier ones it records only the highest
     /// boot.
-    pub(crate) fn of(file: &dyn StorageBackend, seal: PieceSeal, from: u64) -> io::Result<Self> {
+    pub(crate) fn of(file: &dyn DiskFile, seal: PieceSeal, from: u64) -> io::Result<Self> {
         let mut scan = Self::default();
         let finder = Finder::new(seal.mark());
         let len = file.len()?;
@@ -103,7 +103,7 @@ impl Found {
     }
 
     /// The bytes of the frame, not yet verified; `None` when a piece is missing.
-    pub(crate) fn read(&self, file: &dyn StorageBackend) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn read(&self, file: &dyn DiskFile) -> io::Result<Option<Vec<u8>>> {
         let bytes = self.places.values().map(|(_, len)| len).sum::<usize>();
         if self.places.len() != usize::from(self.pieces) || bytes > MAX_FRAME_BYTES {
             return Ok(None);

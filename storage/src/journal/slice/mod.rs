@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
-use redb::{Database, Table};
+use redb::{Database, ReadableTable, Table};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 
 use super::frame::encoded::VerdictKey;
@@ -217,7 +217,7 @@ impl Slice {
                     seal::restore(&mut state, sealed, transaction)?;
                 }
                 None => {
-                    for row in transaction.open_table(DIRECTORY)?.range::<u64>(..)? {
+                    for row in transaction.open_table(DIRECTORY)?.range(..)? {
                         let (sequence, row) = row?;
                         let row = decoded(FrameRow::decode(open_blob(row.value())?))?;
                         state.add_frame(sequence.value(), &row);
@@ -310,7 +310,7 @@ impl Slice {
     /// The boot in which a frame was written; `None` when its first piece is missing or damaged.
     pub(crate) fn boot_of(&self, id: FrameId) -> Result<Option<u64>, StoreError> {
         store::read(&self.database, |transaction| {
-            let piece = transaction.open_table(FRAMES)?.get((id.0, 0))?;
+            let piece = transaction.open_table(FRAMES)?.get_owned((id.0, 0))?;
             let head = piece.and_then(|piece| self.piece_seal.read(piece.value()));
             Ok(head.map(|sealed| sealed.head.boot))
         })
@@ -496,7 +496,7 @@ impl Slice {
     /// The facts about a frame that were stored when it was committed.
     pub(crate) fn frame_row(&self, id: FrameId) -> Result<FrameRow, StoreError> {
         store::read(&self.database, |transaction| {
-            let row = transaction.open_table(DIRECTORY)?.get(id.0)?;
+            let row = transaction.open_table(DIRECTORY)?.get_owned(id.0)?;
             let row = row.ok_or_else(|| damaged("the frame has no row in the directory"))?;
             decoded(FrameRow::decode(open_blob(row.value())?))
         })

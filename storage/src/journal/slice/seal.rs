@@ -1,6 +1,6 @@
 //! Seals a slice: writes its indexes to disk, so that it opens without reading its frames.
 
-use redb::WriteTransaction;
+use redb::{ReadableTable, WriteTransaction};
 
 use super::rows::{FILTER, LOCATIONS, META, SEALED, Sealed, VERDICTS};
 use super::verdict_index;
@@ -87,7 +87,7 @@ fn write_filter(transaction: &WriteTransaction, filter: &Filter) -> Result<(), S
 
 fn read_filter(transaction: &redb::ReadTransaction) -> Result<Filter, StoreError> {
     let mut bytes = Vec::new();
-    for piece in transaction.open_table(FILTER)?.range::<u32>(..)? {
+    for piece in transaction.open_table(FILTER)?.range(..)? {
         bytes.extend_from_slice(open_blob(piece?.1.value())?);
     }
     decoded(Filter::from_bytes(&bytes))

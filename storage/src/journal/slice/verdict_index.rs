@@ -4,8 +4,6 @@
 //! must be cheap and never wrong: it needs memory only (`bloom` for sealed slices). A hit is only a hint. The caller
 //! then reads the journal, and the record found there, with its whole trace id, decides. A redb table by trace id would
 //! insert at random keys and write a row for every dropped trace.
-//!
-//! `cargo bench -p spandrel-storage --bench journal` prints the bytes per verdict in memory and on disk.
 
 use std::collections::BTreeMap;
 

@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
-use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::SpanKind;
+use spandrel_model::edits::IndexRules;
 use spandrel_model::evaluate::{Condition, MessageRows, Need, SpanRows, all_rows, set_rows};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::{
-    IndexRules, RawValue, visit_context_attributes, visit_context_scopes, visit_span_scopes,
+    RawValue, visit_context_attributes, visit_context_scopes, visit_span_scopes,
 };
 use spandrel_model::predicate::{Answer, Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Expression, Field, Scope, Spansets, Statement, Value};
+use spandrel_model::search::is_decided_by_list;
 use spandrel_model::summary::SpanClass;
 use spandrel_model::traceql;
 

@@ -12,7 +12,6 @@ use crate::page::KnownDigest;
 use crate::page::context::{ContextHash, StoredContext, distinct_parts, put_context};
 use crate::page::error::PageFull;
 use crate::page::limits::{MAX_PAGE_SPAN_BYTES, MAX_PAGE_SPANS};
-use crate::page::version::PageVersion;
 
 /// Identifies a fragment: the spans of a trace that one verdict or late record stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,13 +101,6 @@ impl PageBuilder {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
-    }
-
-    /// An empty builder of pages for a reader that knows no version after `newest`.
-    pub(crate) fn up_to(newest: PageVersion) -> Self {
-        let mut builder = Self::default();
-        builder.encoder.newest = newest;
-        builder
     }
 
     /// Number of spans so far.

@@ -1,9 +1,16 @@
 //! Splits a span's message into fields. A field that the page cannot rebuild from its meaning comes with its bytes.
 
+use spandrel_model::otlp::split_field;
 use spandrel_model::varint::varint_len;
 
 use crate::page::field::{self, Step, ValueKind};
-use crate::wire::{BYTES, FIXED32, FIXED64, Field, VARINT, Wire};
+use crate::wire::Wire;
+
+/// Wire types of protobuf.
+const VARINT: u8 = 0;
+const FIXED64: u8 = 1;
+const BYTES: u8 = 2;
+const FIXED32: u8 = 5;
 
 /// Receives the fields of a span.
 pub(crate) trait Fields<'a> {
@@ -72,16 +79,15 @@ impl<'a> Part<'a> {
 
     /// Reads the first field in any valid form.
     fn read(message: &'a [u8]) -> Option<Self> {
-        let mut wire = Wire::new(message);
-        let (_, field) = wire.field()?;
-        let whole = message.get(..wire.position())?;
+        let (_, content, behind) = split_field(message)?;
+        let whole = message.get(..message.len() - behind.len())?;
         let mut wire = Wire::new(whole);
         let tag = wire.fitting_varint()?;
         let (has_short_tag, bare) = (wire.position() == varint_len(tag), wire.rest());
-        let (value, is_shortest) = match field {
-            Field::Bytes(value) => (value, wire.minimal_varint().is_some()),
-            Field::Varint(_) => (bare, wire.minimal_varint().is_some()),
-            _ => (bare, true),
+        let (value, is_shortest) = match content {
+            Some(value) => (value, wire.minimal_varint().is_some()),
+            None if tag & 7 == u64::from(VARINT) => (bare, wire.minimal_varint().is_some()),
+            None => (bare, true),
         };
         Some(Self {
             tag,

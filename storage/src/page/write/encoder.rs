@@ -18,7 +18,6 @@ use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
 use crate::page::limits::MAX_SHAPE_FIELDS;
 use crate::page::search::nested::visit_nested;
 use crate::page::values::ValuesBuilder;
-use crate::page::version::PageVersion;
 
 /// A span of the page: the position of its message in the arena, and the number of its context.
 #[derive(Debug, Clone, Copy)]
@@ -31,8 +30,6 @@ pub(crate) struct Row {
 /// Splits the spans of a page into its columns; its memory is reused for the next page.
 #[derive(Default)]
 pub(crate) struct Encoder {
-    /// The newest version that its pages may have.
-    pub(super) newest: PageVersion,
     keys: Keys,
     recent: Recent,
     /// The fields of the current row.
@@ -120,7 +117,6 @@ impl Encoder {
             arena,
             trace_id,
             number,
-            newest: self.newest,
             keys: &mut self.keys,
             row: &mut self.row,
             span_id: [0; 8],
@@ -180,7 +176,6 @@ struct RowFields<'e, 'a> {
     arena: &'a [u8],
     trace_id: &'a [u8; 16],
     number: u32,
-    newest: PageVersion,
     keys: &'e mut Keys,
     row: &'e mut Vec<FieldValue>,
     span_id: [u8; 8],
@@ -213,7 +208,6 @@ impl<'a> Fields<'a> for RowFields<'_, 'a> {
     fn value(&mut self, step: Step, value: &'a [u8]) -> Option<()> {
         match step {
             field::TRACE_ID if value != self.trace_id => return None,
-            field::UNKNOWN | field::AS_SENT if self.newest < PageVersion::RawFields => return None,
             field::SPAN_ID => self.span_id = value.try_into().ok()?,
             field::PARENT => self.parent = Some(value.try_into().ok()?),
             field::START => self.start = u64::from_le_bytes(value.try_into().ok()?),

@@ -16,9 +16,7 @@ use tokio::time::Instant;
 
 use self::message::{decode_names, encode_names_request};
 use self::set::{NameSet, merge_names};
-use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, WRONG_ANSWER,
-};
+use crate::coordinator::{ClusterQuery, Coordinator, Holders, Peer, PeerError, WRONG_ANSWER};
 use crate::coverage::{Part, Times};
 use crate::limits::{BULK_RESULTS, MAX_PEER_NAMES};
 use crate::store::{Reading, Store};
@@ -87,8 +85,6 @@ impl ClusterQuery for NamesRequest {
         let Answer::Names(answer) = peer.call(class, question).await? else {
             return Err(WRONG_ANSWER);
         };
-        let mut part = decode_names(answer, self)?;
-        peer.doubt(&mut part, OlderFault::Names, self.range());
-        Ok(part)
+        Ok(decode_names(answer, self)?)
     }
 }

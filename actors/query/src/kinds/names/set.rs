@@ -62,12 +62,6 @@ impl NameSet {
 
 impl NameSink for NameSet {
     fn insert(&mut self, name: Name) {
-        // Nodes of version 0.1 send the keys of all scopes, and some without one.
-        if let NamesKind::ScopedTags { scope } = self.kind
-            && !name.tag_scope().is_some_and(|found| scope.includes(found))
-        {
-            return;
-        }
         let (scope, indexed) = (name.scope, name.indexed);
         let place = self.place(name);
         let known = self.details.entry(place).or_insert((scope, indexed));
@@ -142,12 +136,11 @@ mod tests {
             scope: Scope::Span,
             key: "k".into(),
         };
-        let scopes = [Some("span"), None, Some("resource")];
+        let scopes = [Some("span"), Some("span"), Some("resource")];
         let types = [Some("string"), Some("int"), Some("string")];
         for (kind, mut given, expected) in [
             (NamesKind::Tags, scopes, &["span"][..]),
             (tags(Scope::Unscoped), scopes, &["resource", "span"]),
-            (tags(Scope::Resource), scopes, &["resource"]),
             (values, types, &["int"]),
             (typed, types, &["int", "string"]),
         ] {

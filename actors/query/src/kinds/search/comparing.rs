@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::SearchRound;
 use super::merge::least_reached;
 use super::page::{FoundPage, Reached};
-use crate::coordinator::{Holders, PeerError, Reply};
+use crate::coordinator::{Holders, Reply};
 use crate::coverage::Gap;
 use crate::limits::COMPARED_TRACES;
 use crate::plan::NodePart;
@@ -158,8 +158,7 @@ impl Comparing<'_> {
                 .ask_again(&round, (reply.node, part), self.deadline)
                 .await
             {
-                // A node of version 0.1 cannot search by id.
-                Err(PeerError::TooOld { .. }) | Ok(None) => break,
+                Ok(None) => break,
                 Ok(Some(answer)) => {
                     // Damage that the search has met is in the receipt, unless another holder has answered instead.
                     let is_known = self.holders.status.damaged.contains_key(&reply.node);

@@ -9,9 +9,8 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
-    FoundTrace, MissingPart, Receipt, SearchFilter, SearchOrder, SearchRequest, add_missing,
+    FoundTrace, MissingPart, Receipt, SearchOrder, SearchRequest, add_missing,
 };
-use spandrel_model::search_plan::SearchPlan;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{ContinuedAnswer, ContinuedQuestion};
@@ -21,12 +20,12 @@ use super::fetched::{NOT_FETCHED, judge_all};
 use super::merge::least_reached;
 use super::page::{FoundPage, Reached};
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 use crate::message::encode_part;
-use crate::plan::{HolderChoice, first_bucket, lacking_cells, split_shards, uneven_shards};
+use crate::plan::{HolderChoice, first_bucket, split_shards, uneven_shards};
 use crate::store::{LatestStarts, Reading, Store, WantedDivided};
 
 /// The question for those with a part that may start from a time on.
@@ -34,8 +33,6 @@ pub(crate) struct Continuing<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) from: UnixNanos,
     pub(crate) wanted: WantedDivided,
-    /// The query may match a trace although it matches none of its parts.
-    pub(crate) needs_parts: bool,
 }
 
 impl<'a> Continuing<'a> {
@@ -48,7 +45,6 @@ impl<'a> Continuing<'a> {
                 checked_to: UnixNanos(asked.checked_to),
                 is_of_series: asked.is_of_series,
             },
-            needs_parts: true,
         }
     }
 }
@@ -105,19 +101,6 @@ impl ClusterQuery for Continuing<'_> {
                     },
                 )
             }),
-            Err(PeerError::TooOld { .. }) => {
-                let (mut part, state) = (
-                    Part::of(LatestStarts::new(), Receipt::default()),
-                    peer.coordinator.state(),
-                );
-                let mut lacking = lacking_cells(&state, peer.node, Bucket(0));
-                let may_have_some = peer.coordinator.local().has_moved(Bucket(0))
-                    || lacking.any(|(shard, _)| peer.share.part.live.contains(shard));
-                if self.needs_parts && may_have_some {
-                    peer.doubt(&mut part, OlderFault::Parts, self.range());
-                }
-                Ok(part)
-            }
             other => other.and(Err(WRONG_ANSWER)),
         }
     }
@@ -168,15 +151,9 @@ impl ContinuedTraces {
             from: if filter.overlaps { UnixNanos(0) } else { first },
             wanted: WantedDivided {
                 include_dropped: request.include_dropped,
-                // A node of 0.2 would get a fetch for each new trace.
-                checked_to: if coordinator.has_older_member() {
-                    UnixNanos(0)
-                } else {
-                    filter.to
-                },
+                checked_to: filter.to,
                 is_of_series: false,
             },
-            needs_parts: needs_parts(filter),
         };
         Self::ask_with(
             coordinator,
@@ -199,15 +176,13 @@ impl ContinuedTraces {
         let is_scattered =
             || !uneven_shards(&state).is_empty() || !local.window().scattered(&state).is_empty();
         let first_hour = first_bucket(first, local.bucket_nanos());
-        // Late spans whose lookup has failed may continue a trace of any hour. Nodes of 0.2 make no lookups.
-        let has_moved = local.has_moved(first_hour)
-            || (local.has_moved(Bucket(0)) && !coordinator.has_older_member());
+        // Late spans whose lookup has failed may continue a trace of any hour.
+        let has_moved = local.has_moved(Bucket(0));
         if !has_moved && (coordinator.has_no_peers() || !is_scattered()) {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
-        // A primary of 0.2 does not name the traces that it has kept after a drop, so its upgraded followers are asked too.
-        if question.wanted.include_dropped || coordinator.has_older_member() {
+        if question.wanted.include_dropped {
             holders.include_drops();
         }
         // Any replica may count a split shard, and they differ in their entries.
@@ -232,9 +207,7 @@ impl ContinuedTraces {
         if traces.unjudged.extract_if(.., is_futile).count() > 0 {
             coordinator.note_unfetched(&mut receipt);
         }
-        // Nodes of 0.2 neither ask nor tell about drops.
-        traces.may_lack_drops = (receipt.may_lack_drops || coordinator.has_older_member())
-            && coordinator.has_scattered_drops(to);
+        traces.may_lack_drops = receipt.may_lack_drops && coordinator.has_scattered_drops(to);
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }
@@ -335,13 +308,4 @@ pub(crate) fn by_start(
         .rev()
         .map(|(_, id)| (id, u32::MAX))
         .collect()
-}
-
-/// Whether a filter asks for more than one span.
-fn needs_parts(filter: &SearchFilter) -> bool {
-    let plan = SearchPlan::new(filter);
-    let has_bounds = plan.min_duration.is_some() || plan.max_duration.is_some();
-    !plan.is_whole
-        || has_bounds
-        || plan.services.len() + plan.spans.len() + usize::from(plan.root.is_some()) > 1
 }

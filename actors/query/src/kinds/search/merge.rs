@@ -52,15 +52,8 @@ pub(crate) fn merge_page(
     let mut versions: BTreeMap<TraceId, Version> = BTreeMap::new();
     for version in answers.into_iter().flat_map(|answer| answer.versions) {
         let known = versions.remove(&version.found.trace_id);
-        let (mut best, other) = match known {
-            Some(known) if newness(&known) >= newness(&version) => (known, Some(version)),
-            known => (version, known),
-        };
-        // A node of version 0.1 gives no details.
-        best.found.details = best
-            .found
-            .details
-            .or(other.and_then(|other| other.found.details));
+        let best = known.filter(|known| newness(known) >= newness(&version));
+        let best = best.unwrap_or(version);
         versions.insert(best.found.trace_id, best);
     }
     let mut traces: Vec<FoundTrace> = versions

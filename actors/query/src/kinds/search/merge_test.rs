@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, SpanDetails, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
 
 use super::merge::{Found, Version, merge_page};
 use super::page::{FoundPage, Reached};
@@ -195,28 +195,4 @@ fn a_trace_that_one_node_has_kept_was_not_dropped() {
     let page = merge_page(answers, (SearchOrder::Newest, None), 9, &BTreeSet::new());
     assert_eq!(page.traces.len(), 1);
     assert_eq!(page.traces[0].state, TraceState::Kept);
-}
-
-#[test]
-fn a_version_without_details_gets_those_of_another() {
-    let version = |details: Option<SpanDetails>| Found {
-        versions: vec![Version {
-            is_live: details.is_none(),
-            found: FoundTrace {
-                details,
-                ..trace(1, 5, 2)
-            },
-        }],
-        reached: Reached::End,
-    };
-    let details = || Some(SpanDetails::default());
-    for versions in [[None, details()], [details(), None]] {
-        let page = merge_page(
-            versions.map(version).into(),
-            (SearchOrder::Newest, None),
-            5,
-            &BTreeSet::new(),
-        );
-        assert_eq!(page.traces[0].details, details());
-    }
 }

@@ -11,7 +11,6 @@ pub(crate) mod merge;
 pub(crate) mod merge_test;
 pub(crate) mod message;
 pub(crate) mod page;
-pub(crate) mod released;
 pub(crate) mod verify;
 
 use std::collections::BTreeSet;
@@ -21,12 +20,10 @@ use async_trait::async_trait;
 use futures_util::future::join;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{ShardId, TenantId, TraceId};
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
 };
-use spandrel_model::search_plan::SearchPlan;
-use spandrel_model::settings::VERSION_0_2;
 use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
@@ -37,12 +34,11 @@ use self::divided::WholeResults;
 use self::merge::{Found, Version, least_reached, merge_page};
 use self::message::{decode_search, encode_question};
 use self::page::{FoundPage, Reached, fill_page};
-use self::released::released_slowest;
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Part, Times, missing_part};
-use crate::limits::{BULK_RESULTS, LOOKUP_TIMEOUT_MS, MAX_ANSWER_DETAIL_BYTES};
+use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES};
 use crate::store::{Reading, Store};
 
 /// The question of one round.
@@ -87,37 +83,17 @@ impl Reading for SearchRound {
 impl ClusterQuery for SearchRound {
     async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
         let request = &self.request;
-        let mut part = match search_peer(peer, request).await {
-            Err(PeerError::TooOld { .. }) if request.order == SearchOrder::Slowest => {
-                released_slowest(peer, request).await?
-            }
-            found => found?,
+        let class = match (request.spans_per_set, request.limit) {
+            (0, ..BULK_RESULTS) => LinkClass::Control,
+            _ => LinkClass::Bulk,
         };
-        if !SearchPlan::new(&request.filter).is_whole {
-            peer.doubt_cut_traces(&mut part, self.range());
-        }
-        if let Some(fault) = OlderFault::of_tests(&request.filter.query.tests()) {
-            peer.doubt(&mut part, fault, self.range());
-        }
-        // An older node goes by a later start than the true one. So it gives too many at the beginning of the range, and misses
-        // some at its end, unless that is the present.
-        part.value
-            .traces
-            .retain(|found| request.filter.overlaps || found.start >= request.filter.from);
-        let present = peer
-            .coordinator
-            .now()
-            .minus(LOOKUP_TIMEOUT_MS * UnixNanos::PER_MILLI);
-        if request.filter.to < present
-            || (request.cursor.is_some() && request.order == SearchOrder::Newest)
+        match peer
+            .call(class, encode_question(request, &peer.share.part))
+            .await?
         {
-            peer.doubt(&mut part, OlderFault::Starts, self.range());
+            Answer::Search(answer) => Ok(decode_search(answer, &request.filter)?),
+            _ => Err(WRONG_ANSWER),
         }
-        if peer.coordinator.is_older(peer.node, VERSION_0_2) {
-            let reason = "it runs version 0.1, which finds no values inside maps or status messages: upgrade it";
-            part.damage = Some(missing_part(peer.node, self.range(), reason));
-        }
-        Ok(part)
     }
 
     fn after(&self, replies: &[Reply<FoundPage>]) -> Option<Self> {
@@ -145,23 +121,6 @@ impl ClusterQuery for SearchRound {
             }
         }
         Some(round)
-    }
-}
-
-pub(crate) async fn search_peer(
-    peer: &Peer<'_>,
-    request: &SearchRequest,
-) -> Result<Part<FoundPage>, PeerError> {
-    let class = match (request.spans_per_set, request.limit) {
-        (0, ..BULK_RESULTS) => LinkClass::Control,
-        _ => LinkClass::Bulk,
-    };
-    match peer
-        .call(class, encode_question(request, &peer.share.part))
-        .await?
-    {
-        Answer::Search(answer) => Ok(decode_search(answer, &request.filter)?),
-        _ => Err(WRONG_ANSWER),
     }
 }
 
@@ -341,7 +300,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use spandrel_model::ids::NodeId;
+    use spandrel_model::ids::{NodeId, UnixNanos};
     use spandrel_model::search::SearchFilter;
 
     use super::*;

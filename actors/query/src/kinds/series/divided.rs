@@ -33,12 +33,9 @@ impl Coordinator {
             let judged = &judged;
             self.count(&Summing { request, judged }, deadline).await
         };
-        // A single node has all parts, and one of 0.2 would leave no trace out.
-        if self.has_no_peers() || self.has_older_member() {
-            let mut counted = count_others(BTreeSet::new()).await?;
-            counted.receipt.may_lack_drops =
-                self.has_older_member() && self.has_scattered_drops(range.1);
-            return Ok(counted);
+        // A single node has all parts.
+        if self.has_no_peers() {
+            return count_others(BTreeSet::new()).await;
         }
         let fetched_by = deadline - deadline.saturating_duration_since(Instant::now()) / 3 * 2;
         let question = Continuing {
@@ -49,7 +46,6 @@ impl Coordinator {
                 checked_to: range.1,
                 is_of_series: true,
             },
-            needs_parts: true,
         };
         let mut continued =
             ContinuedTraces::ask_with(self, &question, (range.0, range), fetched_by).await;

@@ -22,7 +22,7 @@ use spandrel_model::series::{
 };
 use spandrel_runtime::{Shared, Stage};
 
-use self::selection::{leave_out_placeholders, needs_traces};
+use self::selection::leave_out_placeholders;
 use self::sums::Sums;
 use crate::coordinator::{Admitted, CellQuery, Coordinator, Counted, Weight};
 use crate::coverage::Times;
@@ -90,11 +90,7 @@ impl Coordinator {
         leave_out_placeholders(&mut request.query);
         let ranking = request.query.ranking();
         let mut counted = match (self.count_spans(&request, turn.deadline).await, ranking) {
-            (Err(mut limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
-                if self.has_older_member() {
-                    limit.message += "; more can be ranked once all nodes run version 0.3";
-                    return Err(limit);
-                }
+            (Err(limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
                 self.count_ranked(request.clone(), rank, turn.deadline)
                     .await?
             }
@@ -148,10 +144,6 @@ impl Coordinator {
              not counted; open traces count until they are dropped";
         let mixed_rates = "some spans were sampled with a `hash_salt`, or by a policy that is no longer known; if earlier \
              samplers kept the spans of one trace at different rates, those with the lower rate may count too often";
-        let in_parts = "shards have moved while some nodes run an older version, so a trace whose spans reached \
-             different nodes may be evaluated in two parts, or lack the spans that were dropped at first";
-        let needs_traces = request.query.aggregations().into_iter().any(needs_traces);
-        let has_moved = || !self.local().window().scattered(&self.state()).is_empty();
         let notes = [
             (counted.sums.is_weighted, weighted),
             (counted.sums.may_overcount, mixed_rates),
@@ -164,11 +156,6 @@ impl Coordinator {
                     from,
                 ),
                 unrepresented,
-            ),
-            (
-                self.has_older_member()
-                    && ((counted.last_split.is_some() && needs_traces) || has_moved()),
-                in_parts,
             ),
         ];
         let notes = notes.into_iter().filter(|(applies, _)| *applies);

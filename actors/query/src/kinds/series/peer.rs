@@ -17,14 +17,12 @@ use super::Summing;
 use super::message::{
     CellsRequest, OpenedSums, decode_series, decode_sums, encode_series_request, encode_sums,
 };
-use super::selection::needs_traces;
 use super::sums::Sums;
-use crate::coordinator::{ClusterQuery, OlderFault, Peer, PeerError, RemoteReader, WRONG_ANSWER};
+use crate::coordinator::{ClusterQuery, Peer, PeerError, RemoteReader, WRONG_ANSWER};
 use crate::coverage::Part;
 use crate::limits::TRACE_PIECE_BYTES;
 use crate::message::{Chunks, malformed};
 use crate::paid::Paid;
-use crate::store::Reading;
 
 #[async_trait]
 impl ClusterQuery for Summing<'_> {
@@ -48,19 +46,7 @@ impl ClusterQuery for Summing<'_> {
         else {
             return Err(WRONG_ANSWER);
         };
-        let (opened, mut part) = decode_series(answer, self.request)?.replace(());
-        if self
-            .request
-            .query
-            .aggregations()
-            .into_iter()
-            .any(needs_traces)
-        {
-            peer.doubt_cut_traces(&mut part, self.range());
-        }
-        if let Some(fault) = OlderFault::of_tests(&self.request.query.tests()) {
-            peer.doubt(&mut part, fault, self.range());
-        }
+        let (opened, part) = decode_series(answer, self.request)?.replace(());
         let memory = Paid::for_scan(shared, opened.bytes)?;
         let pulled = timeout_at(
             peer.deadline,

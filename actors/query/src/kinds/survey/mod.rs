@@ -15,9 +15,7 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
-use spandrel_model::search::{
-    FoundTrace, MissingPart, Receipt, SearchRequest, TraceState, add_missing,
-};
+use spandrel_model::search::{MissingPart, Receipt, TraceState, add_missing};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -27,13 +25,9 @@ use tokio::time::Instant;
 use self::message::{decode_survey, encode_survey_request};
 use self::tally::count_in;
 use super::search::continued::ContinuedTraces;
-use super::search::released::read_released;
-use crate::coordinator::{
-    CellQuery, ClusterQuery, Coordinator, OlderFault, Peer, PeerError, WRONG_ANSWER,
-};
+use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerError, WRONG_ANSWER};
 use crate::coverage::{Gap, Part, Times};
 use crate::limits::MAX_LISTED_TRACES;
-use crate::plan::Cells;
 use crate::store::{Reading, Store};
 
 impl Coordinator {
@@ -70,10 +64,7 @@ impl Coordinator {
         counted.add_fetched(fetched);
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
         for found in &continued.matching {
-            let shard = self.local().shard(&request.tenant, found.trace_id);
-            if !counted.by_older.contains(shard) {
-                survey.add(&SurveyedTrace::from(found), 1.0);
-            }
+            survey.add(&SurveyedTrace::from(found), 1.0);
         }
         continued.conclude(&mut receipt);
         let unarchived = |part: &mut MissingPart| part.reason == Gap::Unarchived.to_string();
@@ -167,13 +158,10 @@ impl ClusterQuery for Counting<'_> {
             &cells,
             peer.share.applied_index,
         ));
-        let mut part = match peer.call(LinkClass::Bulk, question).await {
-            Ok(Answer::Survey(answer)) => decode_survey(answer, self.request)?,
-            Err(PeerError::TooOld { .. }) => count_released(peer, self.request, &cells).await?,
-            other => return other.and(Err(WRONG_ANSWER)),
-        };
-        peer.doubt(&mut part, OlderFault::Starts, self.range());
-        Ok(part)
+        match peer.call(LinkClass::Bulk, question).await? {
+            Answer::Survey(answer) => Ok(decode_survey(answer, self.request)?),
+            _ => Err(WRONG_ANSWER),
+        }
     }
 }
 
@@ -188,26 +176,4 @@ impl CellQuery for Counting<'_> {
         sums.merge(other);
         Ok(())
     }
-}
-
-/// Counts the results of a node of version 0.1. They do not tell their bucket, so that of their start stands for it.
-async fn count_released(
-    peer: &Peer<'_>,
-    request: &SurveyRequest,
-    cells: &Cells,
-) -> Result<Part<Survey>, PeerError> {
-    let (mut survey, local) = (Survey::new(request), peer.coordinator.local());
-    let take = |traces: Vec<FoundTrace>, _: &mut SearchRequest| {
-        for found in &traces {
-            let bucket = Bucket::containing(found.start, local.bucket_nanos());
-            if found.state != TraceState::Kept
-                || cells.contains(bucket, local.shard(&request.tenant, found.trace_id))
-            {
-                survey.add(&SurveyedTrace::from(found), 1.0);
-            }
-        }
-    };
-    Ok(read_released(peer, request.search(), take)
-        .await?
-        .with(survey))
 }

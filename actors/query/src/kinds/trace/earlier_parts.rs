@@ -100,14 +100,6 @@ impl ClusterQuery for StoredAmong<'_> {
                     Receipt::default(),
                 )
             }),
-            // A node of 0.2 answers only fetches.
-            Err(PeerError::TooOld { .. }) => Ok(Part::of(
-                Known {
-                    stored: self.traces.to_vec(),
-                    ..Known::default()
-                },
-                Receipt::default(),
-            )),
             other => other.and(Err(WRONG_ANSWER)),
         }
     }
@@ -181,10 +173,6 @@ impl Coordinator {
             }
             let fetch = self.gather_parts(Fetch::whole(tenant, trace), Marks::Shown);
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
-                // Nodes of 0.2 tell of their drops only in this way.
-                Ok(Ok(found)) if found.has_unknown_drop => {
-                    (part_of(&found.lookup), MissedDrop::Elsewhere)
-                }
                 Ok(Ok(found)) => (part_of(&found.lookup), missed),
                 _ => (EarlierPart::Unknown, missed),
             }

@@ -4,7 +4,6 @@ pub(crate) mod earlier_parts;
 pub(crate) mod linked;
 pub(crate) mod merged_reader;
 pub(crate) mod message;
-mod older_keeps;
 mod paid_reader;
 pub(crate) mod parts;
 pub(crate) mod promote;
@@ -15,12 +14,9 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
-use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::ports::{TraceAbsence, TraceAnswer, TraceLookup};
-use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
-use spandrel_model::settings::VERSION_0_3;
+use spandrel_model::search::{ColdReads, MissingPart, Receipt};
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -95,17 +91,10 @@ impl ClusterQuery for Fetch {
         let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
             return Err(WRONG_ANSWER);
         };
-        let mut found = match decode_trace(answer)? {
+        let found = match decode_trace(answer)? {
             OpenedTrace::Absent(absence) => return Ok(Part::of(Err(absence), Receipt::default())),
             OpenedTrace::Found(found) => found,
         };
-        // A node of 0.2 does not tell which drops it lacks.
-        let (coordinator, local) = (peer.coordinator, peer.coordinator.local());
-        found.head.may_miss_drop |= coordinator.is_older(peer.node, VERSION_0_3)
-            && coordinator.is_scattered(local.shard(&self.tenant, self.trace_id))
-            && found
-                .head
-                .may_follow_drop(shows_root(&found.first.bytes), local);
         let damage = found.missing.into_iter().reduce(|all, other| MissingPart {
             from: all.from.min(other.from),
             to: all.to.max(other.to),
@@ -129,22 +118,11 @@ impl ClusterQuery for Fetch {
     }
 }
 
-/// Whether the first message of a trace has a root span. It may end within a span.
-fn shows_root(bytes: &[u8]) -> bool {
-    let mut has_root = false;
-    let _ = visit_spans(bytes, &mut |_, span| {
-        has_root |= RawSpan::read(span).parent_id.iter().all(|byte| *byte == 0);
-    });
-    has_root
-}
-
 /// The result of a fetch.
 pub(crate) struct Gathered {
     pub(crate) lookup: TraceLookup,
     /// The journals that were not read, if they may have dropped spans of the trace.
     pub(crate) unread: Vec<MissingPart>,
-    /// The trace is open, although some node has dropped it.
-    pub(crate) has_unknown_drop: bool,
     /// The use of the cold store.
     pub(crate) reads: ColdReads,
 }
@@ -168,7 +146,6 @@ impl Coordinator {
             return Ok(Gathered {
                 lookup: TraceLookup::Absent(TraceAbsence::Erased),
                 unread: Vec::new(),
-                has_unknown_drop: false,
                 reads: ColdReads::default(),
             });
         }
@@ -195,7 +172,6 @@ impl Coordinator {
             return Ok(Gathered {
                 lookup: TraceLookup::Absent(absence),
                 unread: Vec::new(),
-                has_unknown_drop: false,
                 reads: holders.reads,
             });
         }
@@ -222,10 +198,8 @@ impl Coordinator {
             Marks::Shown => missing.extend(missing_commit(&parts, shard)),
             Marks::None => head.probability = CERTAIN,
         }
-        // Waiting does not help against 0.2: the upgrade completes its traces.
-        let with_older = marks == Marks::Shown && head.state != TraceState::Open;
         let mut unread = if head.may_miss_drop || head.may_have_been_dropped() {
-            unread_journals(&holders, shard, with_older)
+            unread_journals(&holders, shard)
         } else {
             Vec::new()
         };
@@ -238,10 +212,6 @@ impl Coordinator {
             })
             .filter(|_| head.may_have_been_dropped());
         parts.retain(|part| part.found.has_spans);
-        let has_unknown_drop = head.state == TraceState::Open
-            && parts
-                .iter()
-                .any(|part| part.found.head.state == TraceState::Dropped);
         let (is_cold, reads) = (parts.iter().any(|part| part.is_shared), holders.reads);
         let mut reader = MergedReader::new((fetch, holders), parts, &head);
         let is_short = cause.is_some() && reader.read_ahead().await? < head.span_count;
@@ -259,7 +229,6 @@ impl Coordinator {
         Ok(Gathered {
             lookup: TraceLookup::Found(answer),
             unread,
-            has_unknown_drop,
             reads,
         })
     }

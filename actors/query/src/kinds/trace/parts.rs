@@ -7,7 +7,6 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence};
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, TraceState, add_missing};
-use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
 
 use super::Marks;
@@ -17,7 +16,6 @@ use crate::limits::HOLDERS_RETRY_MS;
 use crate::store::{FirstKeep, FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart};
 
 const SILENT_JOURNAL: &str = "spans of this trace that were dropped may be in the journal of an earlier replica, which did not answer";
-const OLDER_JOURNAL: &str = "spans of this trace that were dropped may be in the journal of a node that runs 0.2; they are added once all nodes are upgraded";
 
 /// One holder's part of a trace.
 pub(crate) struct HolderPart {
@@ -140,7 +138,7 @@ impl Answers {
             );
             let is_recoverable = |one: &TraceAbsence| matches!(one, TraceAbsence::Dropped(drop) if drop.recoverable_until > Some(holders.coordinator.now()));
             if self.absences.iter().any(is_recoverable) && !holders.unasked(self.shard).is_empty() {
-                let unread = unread_journals(holders, self.shard, false).into_iter();
+                let unread = unread_journals(holders, self.shard).into_iter();
                 self.missing
                     .extend(unread.chain(removed_journal(holders, self.shard)).take(1));
             }
@@ -168,28 +166,18 @@ impl Answers {
     }
 }
 
-/// The missing parts for the nodes that may have dropped spans in a shard, and have not answered. `with_older` adds those of
-/// 0.2, which withhold the spans of a drop once they know a later verdict.
-pub(crate) fn unread_journals(
-    holders: &Holders,
-    shard: ShardId,
-    with_older: bool,
-) -> Vec<MissingPart> {
-    let (coordinator, unasked) = (&holders.coordinator, holders.unasked(shard));
+/// The missing parts for the nodes that may have dropped spans in a shard, and have not answered.
+pub(crate) fn unread_journals(holders: &Holders, shard: ShardId) -> Vec<MissingPart> {
+    let unasked = holders.unasked(shard);
     let lacks_only_blocks = |node| {
-        let error = holders.status.failed.get(&node);
+        let error = holders.status.failed.get(node);
         error.is_some_and(|error| error.contains(ONLY_IN_BLOCKS))
     };
-    let reason = |node| match () {
-        () if unasked.contains(&node) && !lacks_only_blocks(node) => Some(SILENT_JOURNAL),
-        () if with_older && coordinator.is_older(node, VERSION_0_3) => Some(OLDER_JOURNAL),
-        () => None,
-    };
-    let nodes = holders.former_holders(shard).into_iter();
-    let mut unread =
-        Vec::from_iter(nodes.filter_map(|node| Some(missing_in(shard, node, reason(node)?))));
-    unread.sort_by_key(|part| part.reason != SILENT_JOURNAL);
-    unread
+    let nodes = holders.former_holders(shard);
+    let unread = nodes
+        .iter()
+        .filter(|node| unasked.contains(node) && !lacks_only_blocks(*node));
+    Vec::from_iter(unread.map(|node| missing_in(shard, *node, SILENT_JOURNAL)))
 }
 
 /// The missing part for the dropped spans of a trace that began before the recovery window. Their journal may have been the

@@ -115,13 +115,8 @@ impl QueryPort {
                     // Without a verdict, the recalled spans become an open trace.
                     _ if is_recalled => tokio::time::sleep(pause).await,
                     _ => {
-                        let recall = |reply| {
-                            AssemblerMessage::Recall(
-                                (tenant.clone(), trace_id),
-                                TraceState::Dropped,
-                                reply,
-                            )
-                        };
+                        let recall =
+                            |reply| AssemblerMessage::Recall((tenant.clone(), trace_id), reply);
                         is_recalled = self.ask(shard, recall).await?;
                         if !is_recalled {
                             let message = "the journal does not hold the trace any more";

@@ -300,7 +300,7 @@ impl ArchivedCandidates {
             .filter(|one| one.id.bucket < moved_before)
             .map(|one| *one.starts.end())
             .max();
-        // An archive of 0.2 may know a trace only by a later start, but that lies before the trace's end.
+        // An early archive may know a trace only by a later start, but that lies before the trace's end.
         let horizon = entries()
             .filter(|one| *one.starts.start() < self.filter.until)
             .map(|one| one.latest_end)

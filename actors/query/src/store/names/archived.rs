@@ -1,5 +1,5 @@
-//! Lists the names in archives. The catalogue remembers the vocabulary of each one that a list has needed. An archive of
-//! 0.2 has none, so lists build it from the pages, each as far as its bound allows.
+//! Lists the names in archives. The catalogue remembers the vocabulary of each one that a list has needed. An early
+//! archive has none, so lists build it from the pages, each as far as its bound allows.
 
 use std::sync::Arc;
 

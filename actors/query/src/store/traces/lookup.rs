@@ -48,7 +48,6 @@ pub(crate) struct TraceHead {
     /// Another journal may have dropped spans of it, although the spans that are read reach `span_count`.
     pub(crate) may_miss_drop: bool,
     pub(crate) span_count: u32,
-    /// `None` from nodes of version 0.1.
     pub(crate) extent: Option<TraceExtent>,
     /// The probability, in units of 2^-32, with which the trace was kept. Spans show it as `ot=th`.
     pub(crate) probability: u64,

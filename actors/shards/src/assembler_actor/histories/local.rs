@@ -103,7 +103,7 @@ fn may_miss_spans(verdict: &VerdictRecord, before: Lsn) -> bool {
         || match verdict.verdict {
             // It does not count the spans that came after it, and this replica may have missed some.
             Verdict::Keep => is_earlier(&verdict.input_lsn),
-            // A primary of 0.2 does not mark its doubts.
+            // A stored drop may lack the mark of its doubt.
             Verdict::Drop => {
                 may_continue_drop(verdict) && verdict.references.first().is_some_and(is_earlier)
             }

@@ -56,7 +56,7 @@ struct Reading {
 /// The values that may be named as differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ComparedValues {
-    /// Only whole ones. Clients of 0.1 search for a value as it is named.
+    /// Only whole ones. A client can search for such a value as it is named.
     Whole,
     /// The parts of addresses too.
     WithParts,

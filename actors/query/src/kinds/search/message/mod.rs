@@ -1,23 +1,17 @@
 //! Converts searches between nodes.
 
 pub(crate) mod details;
-pub(crate) mod predicate;
-pub(crate) mod released;
 
 use prost::Message;
 use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
-use spandrel_model::predicate::Predicate;
-use spandrel_model::query::Spansets;
 use spandrel_model::search::{FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 use spandrel_runtime::wire;
 use spandrel_runtime::wire::query_request::Question;
 
 use self::details::{decode_details, encode_details};
-use self::predicate::decode_predicate;
-use self::released::{RELEASED_LEVEL, released_query, released_question};
 use super::page::{FoundPage, Reached};
 use crate::coverage::Part;
 use crate::message::{
@@ -26,62 +20,20 @@ use crate::message::{
 };
 use crate::plan::NodePart;
 
-/// The highest level of `Ask` that this version knows.
-const LEVEL: u32 = 2;
-
-/// The question for a search. Nodes of version 0.1 understand it if their conditions can say the same, but give no
-/// details.
 pub(crate) fn encode_question(request: &SearchRequest, part: &NodePart) -> Question {
     let filter = &request.filter;
-    let mut search = wire::SearchQuestion {
+    Question::Search(wire::SearchQuestion {
         part: Some(encode_part(part)),
+        query: filter.query.to_string(),
         from: filter.from.0,
         to: filter.to.0,
+        overlaps: filter.overlaps,
         limit: u32::try_from(request.limit).unwrap_or(u32::MAX),
+        slowest: request.order == SearchOrder::Slowest,
         cursor: request.cursor.map(encode_cursor),
         include_dropped: request.include_dropped,
         spans_per_set: u32::try_from(request.spans_per_set).unwrap_or(u32::MAX),
-        ..wire::SearchQuestion::default()
-    };
-    if request.spans_per_set > 0 {
-        // Details show the fields that the query names, which the older conditions do not tell.
-        search.query = filter.query.to_string();
-    }
-    let slowest = request.order == SearchOrder::Slowest;
-    let released = released_question(filter, &search).filter(|_| !slowest);
-    released.unwrap_or_else(|| {
-        search.query = filter.query.to_string();
-        Question::Ask(wire::Ask {
-            level: LEVEL,
-            search: Some(search),
-            also: None,
-            overlaps: filter.overlaps,
-            slowest,
-        })
     })
-}
-
-pub(crate) fn decode_ask(
-    ask: wire::Ask,
-    tenant: TenantId,
-    shards: u16,
-    timeout_ms: u64,
-) -> Result<(SearchRequest, NodePart), Malformed> {
-    let search = ask.search.ok_or_else(malformed("search"))?;
-    let query = match ask.level {
-        ..=RELEASED_LEVEL => {
-            let also = decode_predicate(ask.also.ok_or_else(malformed("also"))?)?;
-            decode_query(&search, &also)?
-        }
-        LEVEL => parse_query(&search.query)?,
-        _ => return Err(malformed("level")()),
-    };
-    let (mut request, part) = decode_with(search, query, (tenant, shards, timeout_ms))?;
-    request.filter.overlaps = ask.overlaps;
-    if ask.slowest {
-        request.order = SearchOrder::Slowest;
-    }
-    Ok((request, part))
 }
 
 pub(crate) fn decode_request(
@@ -90,35 +42,23 @@ pub(crate) fn decode_request(
     shards: u16,
     timeout_ms: u64,
 ) -> Result<(SearchRequest, NodePart), Malformed> {
-    let query = decode_query(&question, &Predicate::default())?;
-    decode_with(question, query, (tenant, shards, timeout_ms))
-}
-
-fn decode_query(question: &wire::SearchQuestion, also: &Predicate) -> Result<Spansets, Malformed> {
-    match question.query.as_str() {
-        "" => released_query(question, also),
-        text => parse_query(text),
-    }
-}
-
-fn decode_with(
-    question: wire::SearchQuestion,
-    query: Spansets,
-    (tenant, shards, timeout_ms): (TenantId, u16, u64),
-) -> Result<(SearchRequest, NodePart), Malformed> {
     let part = decode_part(question.part, shards)?;
     let limit = usize::try_from(question.limit).ok();
     let limit = limit.filter(|limit| (1..=MAX_SEARCH_LIMIT).contains(limit));
     let request = SearchRequest {
         tenant,
         filter: SearchFilter {
-            query,
-            overlaps: false,
+            query: parse_query(&question.query)?,
+            overlaps: question.overlaps,
             from: UnixNanos(question.from),
             to: UnixNanos(question.to),
         },
         limit: limit.ok_or_else(malformed("limit"))?,
-        order: SearchOrder::Newest,
+        order: if question.slowest {
+            SearchOrder::Slowest
+        } else {
+            SearchOrder::Newest
+        },
         cursor: question.cursor.as_ref().map(decode_cursor).transpose()?,
         include_dropped: question.include_dropped,
         spans_per_set: question.spans_per_set as usize,
@@ -193,9 +133,8 @@ fn encode_found(found: FoundTrace) -> wire::FoundTrace {
         services: found.services,
         state: encode_state(found.state),
         matched_spans: spans.collect::<Vec<u8>>().into(),
-        lead: 0,
         policy: found.policy,
-        probability: Some(found.probability),
+        probability: found.probability,
         details: found.details.map(encode_details),
     }
 }
@@ -210,8 +149,7 @@ fn decode_found(found: wire::FoundTrace) -> Result<FoundTrace, Malformed> {
         root_service: found.root_service,
         root_operation: found.root_operation,
         root_is_guessed: found.root_is_guessed,
-        // Up to 0.2 nodes send the start that the verdict knew, and the way back from there.
-        start: UnixNanos(found.start).minus(found.lead),
+        start: UnixNanos(found.start),
         duration: found.duration,
         status: decode_status(found.status)?,
         span_count: found.span_count,
@@ -225,8 +163,7 @@ fn decode_found(found: wire::FoundTrace) -> Result<FoundTrace, Malformed> {
     })
 }
 
-fn decode_probability(probability: Option<f64>) -> Result<f64, Malformed> {
-    let probability = probability.unwrap_or(1.0);
+fn decode_probability(probability: f64) -> Result<f64, Malformed> {
     let is_legal = (0.0..=1.0).contains(&probability);
     is_legal
         .then_some(probability)

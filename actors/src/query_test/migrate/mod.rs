@@ -1,0 +1,4 @@
+//! Queries of data that earlier releases have stored.
+
+mod blocks;
+mod summaries;

@@ -1,0 +1,5 @@
+//! Policies, their verdicts, and the summaries of kept traces.
+
+pub mod policy;
+pub mod summary;
+pub mod verdict;
