@@ -15,12 +15,13 @@ replicas: 3
 maintenance: false
 
 # Who replaces the pods after an upgrade or a rollback has changed them.
-#   job         The hook NAME-rollout, which never stops a pod while another is away. Its Role lets it list the pods of
-#               the namespace and stop those of this release, and it must reach the API server.
+#   job         The hook NAME-rollout, which never stops a pod while another is away, unless the new image speaks
+#               another protocol. Its Role lets it list the pods of the namespace and stop those of this release, and
+#               it must reach the API server and port 3200 of the pods.
 #   manual      Nobody: you delete each pod yourself. Helm's --no-hooks does the same for one command.
 #   kubernetes  The rolling update of the StatefulSet, which needs neither hooks nor a Role. Depending on the version of
 #               Kubernetes, it stops a pod while another is away, or waits until you delete a broken one.
-# The default is job. With an image.tag of 0.2 it is kubernetes, because those images lack the job's curl and jq.
+# The default is job.
 rollout: ""
 
 # With true each node takes its zone from the label topology.kubernetes.io/zone of its pod, which Kubernetes copies from

@@ -5,9 +5,11 @@ A pod that is bound to a machine stays until its kubelet lets it go, so no stop 
 """
 
 import contextlib
+import http.server
 import os
 import pathlib
 import shutil
+import threading
 import time
 from collections.abc import Callable
 from typing import Literal
@@ -18,8 +20,10 @@ from .control_plane import ControlPlane
 from .programs import background
 from .turn import Failed, Turn
 
-# A node's container is ready, runs without being ready, or does not run.
-State = Literal["ready", "starting", "broken"]
+# A node's container is ready, runs without being ready, waits for nodes of another protocol, or does not run.
+State = Literal["ready", "starting", "held", "broken"]
+# Only a pod that is held has an address, at which `HeldNode` answers for it.
+HELD_ADDRESS = "127.0.32.1"
 ZONES = ("north", "east", "south")
 # Longer than the job waits between its steps, so that it meets pods in each phase.
 STOP_SECONDS = START_SECONDS = 1.5
@@ -29,6 +33,19 @@ LONG_AGO = "2020-01-01T00:00:00Z"
 
 class SecondPodStopped(Failed):
     """A pod that served was stopped while another one was away."""
+
+
+class HeldNode(http.server.BaseHTTPRequestHandler):
+    """Answers with the words of the program."""
+
+    def do_GET(self) -> None:
+        source = pathlib.Path("actors/runtime/src/status/start_phase.rs").read_text()
+        self.send_response(http.HTTPStatus.SERVICE_UNAVAILABLE)
+        self.end_headers()
+        self.wfile.write(source.partition("Self::OtherProtocol =>")[2].split('"')[1].encode())
+
+    def log_message(self, *_: object) -> None:
+        pass
 
 
 def ordinal(pod: Json) -> int:
@@ -62,6 +79,13 @@ class Kubelet:
         self.states: dict[str, State] = {}
         self.jobs: dict[str, tuple[contextlib.ExitStack, Callable[[], int | None]]] = {}
 
+    def change_protocol(self, new_tag: str) -> None:
+        """From now on pods with this image tag wait while any pod has another one."""
+        server = self.stack.enter_context(http.server.HTTPServer((HELD_ADDRESS, 3200), HeldNode))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.stack.callback(server.shutdown)
+        self.fate = lambda _, own: "held" if own == new_tag and any(tag(pod) != own for pod in self.pods.values()) else "ready"
+
     def serving(self) -> dict[int, str]:
         """The image tags of the pods that are ready."""
         return {at: tag(pod) for at, pod in self.pods.items() if was_ready(pod) and not is_stopping(pod)}
@@ -93,7 +117,7 @@ class Kubelet:
         elif uid not in self.stopping_since:
             self.stopping_since[uid] = now
             self.stopped.append(at)
-            if was_ready(pod) and (away := set(range(len(ZONES))) - {at, *self.serving()}):
+            if was_ready(pod) and "held" not in self.states.values() and (away := set(range(len(ZONES))) - {at, *self.serving()}):
                 raise SecondPodStopped(f"pod {at} was stopped while the pods {sorted(away)} were away")
         elif now > self.stopping_since[uid] + STOP_SECONDS:
             self.change("DELETE", pod, "", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
@@ -107,7 +131,9 @@ class Kubelet:
             "state": {"waiting": {"reason": "CrashLoopBackOff"}} if state == "broken" else {"running": {}},
         }
         ready = {"type": "Ready", "status": str(state == "ready"), "lastTransitionTime": LONG_AGO}
-        status = {"phase": "Running", "conditions": [ready], "containerStatuses": [container]}
+        status: Json = {"phase": "Running", "conditions": [ready], "containerStatuses": [container]}
+        if state == "held":
+            status |= {"podIP": HELD_ADDRESS, "podIPs": [{"ip": HELD_ADDRESS}]}
         self.change("PATCH", pod, "/status", {"status": status})
 
     def step_job(self, pod: Json) -> None:

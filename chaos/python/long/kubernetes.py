@@ -11,8 +11,8 @@ from .programs import background, from_conda, from_debian, require, scratch, wai
 from .turn import Failed, Turn
 
 CHART = "docs/deploy"
-# The commit of version 0.2.0.
-RELEASED = "7d9d513"
+# The commit of the last release, whose nodes speak another protocol.
+RELEASED = "c80ecb8a"
 ZONE_LABEL = "topology.kubernetes.io/zone"
 
 
@@ -154,15 +154,21 @@ def upgrade_from_the_released_chart(release: Release) -> None:
     release.turn.run("tar", "--extract", f"--file={archive}", f"--directory={release.place}")
     # As Helm 3 does it, and then as Helm 4 does.
     for is_server_side in ("false", "true"):
-        there_and_back(Release(release.turn, release.plane, release.place, release.stack), f"--server-side={is_server_side}")
+        with contextlib.ExitStack() as stack:
+            to_another_protocol(Release(release.turn, release.plane, release.place, stack), f"--server-side={is_server_side}")
 
 
-def there_and_back(release: Release, flag: str) -> None:
+def to_another_protocol(release: Release, flag: str) -> None:
     release.install(flag, chart=release.place / CHART)
+    release.kubelet.change_protocol("new")
+    # An image that does not start stops no further pod.
+    held = release.kubelet.fate
+    release.kubelet.fate = lambda at, tag: "broken" if tag == "typo" else held(at, tag) if tag == "new" else "ready"
+    release.helm(*UPGRADE, "--set=image.tag=typo", SOON, expected=1)
+    release.expect({0: "old", 1: "old"}, [2])
     release.helm(*TO_NEW)
-    release.expect(ALL_NEW, [2, 1, 0])
-    release.helm(*ROLLBACK)
-    release.until("all pods are rolled back", lambda: release.kubelet.serving() == ALL_OLD)
+    require(release.kubelet.serving() == ALL_NEW, "all pods serve with the new image")
+    require(sorted(release.kubelet.stopped) == [0, 1, 2, 2], f"each pod is replaced once: {release.kubelet.stopped}")
 
 
 def the_rolling_update_of_kubernetes_is_caught(release: Release) -> None:

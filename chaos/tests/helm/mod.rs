@@ -47,7 +47,7 @@ fn the_objects_fit_the_image_and_each_other() {
     }
     assert_eq!(objects.spec("PodDisruptionBudget")["maxUnavailable"], 1);
     // A rule without senders would admit everybody.
-    assert_eq!(items(&objects.spec("NetworkPolicy")["ingress"]).len(), 1);
+    assert_eq!(items(&objects.spec("NetworkPolicy")["ingress"]).len(), 2);
 
     assert_eq!(
         node["image"],

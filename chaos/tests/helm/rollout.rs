@@ -13,7 +13,7 @@ fn the_job_replaces_the_pods_unless_the_values_forbid_it() {
     let Some(helm) = Helm::find() else { return };
     for (values, strategy, has_job) in [
         (json!({}), "OnDelete", true),
-        // `--reuse-values` passes those of the release 0.2, which lack these.
+        // `--reuse-values` passes those of an earlier chart, which may lack these.
         (
             json!({"rollout": null, "helperResources": null}),
             "OnDelete",
@@ -22,7 +22,6 @@ fn the_job_replaces_the_pods_unless_the_values_forbid_it() {
         (json!({"maintenance": true}), "OnDelete", false),
         (json!({"rollout": "manual"}), "OnDelete", false),
         (json!({"rollout": "kubernetes"}), "RollingUpdate", false),
-        (json!({"image": {"tag": "0.2.0"}}), "RollingUpdate", false),
     ] {
         let objects = helm.render(&values);
         let found = &objects.spec("StatefulSet")["updateStrategy"]["type"];
@@ -82,13 +81,26 @@ fn no_step_stops_a_second_pod() {
             "down wait for s-0, s-2",
         ),
     ] {
-        let step = next_step(&jq, before, pods);
+        let step = next_step(&jq, before, pods, false);
         assert!(step.starts_with(expected), "{before}, {pods}: {step}");
     }
 }
 
+#[test]
+fn all_pods_are_replaced_once_a_new_one_speaks_another_protocol() {
+    let Some(jq) = find("jq") else { return };
+    for (pods, expected) in [
+        ("old old new:starting", "up delete s-1"),
+        ("old old:stopping new:starting", "up delete s-0"),
+        ("old:stopping absent new:starting", "up wait for s-0"),
+    ] {
+        let step = next_step(&jq, "up", pods, true);
+        assert!(step.starts_with(expected), "{pods}: {step}");
+    }
+}
+
 /// Each word is a pod: its template, and its state unless it has been ready for long.
-fn next_step(jq: &Path, before: &str, pods: &str) -> String {
+fn next_step(jq: &Path, before: &str, pods: &str, is_held: bool) -> String {
     let words: Vec<_> = pods.split(' ').collect();
     let is_available = |word: &&&str| ["old", "new"].contains(word);
     let set = json!({
@@ -104,6 +116,7 @@ fn next_step(jq: &Path, before: &str, pods: &str) -> String {
     let input = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input, format!("{set}\n{list}\n")).unwrap();
     let mut command = Command::new(jq);
+    command.args(["--argjson", "held", &is_held.to_string()]);
     command.args(["--raw-output", "--arg", "before", before, "--from-file"]);
     command.arg(format!("{DEPLOY}/pod/next-step.jq"));
     let output = command.arg(input.path()).output().unwrap();

@@ -1,11 +1,12 @@
 # Chooses the next step of a rollout. The input is the StatefulSet and the list of its pods. $before is the first word
-# of the last output. The output is one line. It begins with `up` once a majority of the pods has been ready during this
+# of the last output, and $held says that a new pod waits because the others speak another protocol.
+# The output is one line. It begins with `up` once a majority of the pods has been ready during this
 # rollout, and until then with `down`. One of these follows:
 #
 #   done              all pods have the current template, and are ready
 #   settle WHY        all have it, but some are not ready
 #   wait WHY          no outdated pod may stop now
-#   delete POD UID    replace this pod, which does not serve anyway
+#   delete POD UID    replace this pod, which does not serve anyway, or holds the new ones back
 #   evict POD UID     replace this one, which serves, unless the disruption budget forbids it
 def is_stopping: .metadata.deletionTimestamp != null;
 def is_ready: (is_stopping | not) and any(.status.conditions[]?; .type == "Ready" and .status == "True");
@@ -26,6 +27,7 @@ def step($verb): "\($verb) \(.metadata.name) \(.metadata.uid)";
    end) as $broken
 | (if $outdated == [] then "settle" else "wait" end) as $wait
 | if $set.status.observedGeneration != $set.metadata.generation then "wait until Kubernetes has seen the change"
+  elif $held and any($outdated[]; is_stopping | not) then first($outdated[] | select(is_stopping | not)) | step("delete")
   elif $broken != [] then $broken[0] | step("delete")
   elif $away != [] then "\($wait) for \($away | join(", ")) to be ready"
   elif ($pods | length) > $set.spec.replicas then "\($wait) for the surplus pods to stop"

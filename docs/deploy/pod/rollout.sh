@@ -1,6 +1,7 @@
 #!/bin/sh
 # Replaces the outdated pods of the StatefulSet $1, so that no pod stops while another is away. Kubernetes' own rolling
-# update cannot do that: it either ignores the pods of lower ordinals, or never replaces a broken pod.
+# update cannot do that: it either ignores the pods of lower ordinals, or never replaces a broken pod. If the first new
+# pod says that it speaks another protocol, all the others are replaced at once.
 #
 # Each step follows from what the API server says now, so the script may be stopped, repeated, or run twice at once.
 set -eu
@@ -49,13 +50,26 @@ stop() {
     esac
 }
 
+# Succeeds if a pod with the current template waits for the others to speak its protocol.
+is_held_back() {
+    for host in $(printf '%s\n%s\n' "$statefulset" "$list" | jq --raw-output '.status.updateRevision as $current | input.items[]
+        | select(.metadata.labels["controller-revision-hash"] == $current and all(.status.conditions[]?; .type != "Ready" or .status != "True"))
+        | .status.podIP // empty | if contains(":") then "[\(.)]" else . end'); do
+        case $(curl --silent --globoff --noproxy '*' --max-time 3 "http://$host:3200/ready") in
+            *"speak another protocol"*) return 0 ;;
+        esac
+    done
+    return 1
+}
+
 has_stopped_one=false
 cluster=down
 while :; do
     statefulset=$(ask "apis/apps/v1/namespaces/$namespace/statefulsets/$name" --fail --retry 5 --retry-connrefused)
     selector=$(printf '%s' "$statefulset" | jq --raw-output '.spec.selector.matchLabels | to_entries | map("\(.key)=\(.value)") | join(",")')
     list=$(ask "$pods?labelSelector=$selector" --fail --retry 5 --retry-connrefused)
-    line=$(printf '%s\n%s\n' "$statefulset" "$list" | jq --raw-output --arg before "$cluster" --from-file "$(dirname "$0")/next-step.jq")
+    is_held_back && held=true || held=false
+    line=$(printf '%s\n%s\n' "$statefulset" "$list" | jq --raw-output --arg before "$cluster" --argjson held $held --from-file "$(dirname "$0")/next-step.jq")
     cluster=${line%% *} step=${line#* }
     # shellcheck disable=SC2086 # the step is words
     case $step in

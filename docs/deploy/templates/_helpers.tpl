@@ -33,7 +33,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* `--reuse-values` leaves out the defaults of values that are newer than the release, so the templates have them. */}}
 {{- define "spandrel.rollout" -}}
-{{- .Values.rollout | default (ternary "kubernetes" "job" (hasPrefix "0.2." (include "spandrel.tag" .))) -}}
+{{- .Values.rollout | default "job" -}}
 {{- end -}}
 
 {{- define "spandrel.helperResources" -}}

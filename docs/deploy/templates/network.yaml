@@ -47,6 +47,11 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "spandrel.selector" . | nindent 14 }}
+    # The job asks a new pod why it is not ready.
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: spandrel-rollout, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+      ports: [{port: 3200}]
     {{- /* A rule with an empty list would admit everybody. */}}
     {{- with .Values.networkPolicy.clients }}
     - from: {{- toYaml . | nindent 8 }}
