@@ -273,7 +273,6 @@ def replace(arguments, flags, directory):
         f"time, replacing a node {copying:.1f} s in {took:.0f} s"
     )
     print("  of that: " + ", ".join(f"{stage} {seconds:.2f} s" for stage, seconds in stages.items()))
-    # Spandrel 0.2 does not count them.
     if copied:
         print(f"  {copied:.0f} spans were copied, in {stages['copy'] / copied * 1e6:.1f} us each")
 
