@@ -268,8 +268,9 @@ async fn a_node_waits_without_a_change_until_no_other_speaks_another_protocol() 
 
     // One node that was forgotten holds up no other.
     cluster.network.foreign.lock().remove(&address(1));
-    let third = third.await.unwrap().unwrap();
-    stop_all([first, second, third]).await;
+    pass(60).await;
+    assert!(third.is_finished());
+    stop_all([first, second, third.await.unwrap().unwrap()]).await;
 }
 
 /// A draining node must not return as up and take back the shards that it handed over.

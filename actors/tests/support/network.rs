@@ -25,7 +25,7 @@ const PING_MS: u64 = 100;
 pub struct Network {
     nodes: Mutex<BTreeMap<String, Attached>>,
     disconnected: Mutex<BTreeSet<String>>,
-    /// The addresses whose nodes answer as those of another protocol.
+    /// The addresses whose nodes speak another protocol than the rest.
     pub foreign: Mutex<BTreeSet<String>>,
     /// Recorded requests by service, one of each length, because requests of different kinds differ in length.
     recorded: Mutex<BTreeMap<PeerService, Vec<Bytes>>>,
@@ -251,7 +251,8 @@ impl Inner {
         }
         self.network.record(service, &request);
         let from = self.identity.node.map_or(Caller::Joining, Caller::Node);
-        if self.network.foreign.lock().contains(address) {
+        let is_foreign = |address: &str| self.network.foreign.lock().contains(address);
+        if is_foreign(address) != is_foreign(&self.address) {
             return Err(LinkError::OtherProtocol(6));
         }
         let answer = peer.deliver(from, service, class, request);
