@@ -14,6 +14,12 @@ use crate::guard::catch_panic;
 #[derive(Debug)]
 pub(crate) struct Reopened<F>(RwLock<Option<F>>);
 
+impl<F> Drop for Reopened<F> {
+    fn drop(&mut self) {
+        catch_panic(|| drop(self.0.get_mut().take()));
+    }
+}
+
 impl<F> Reopened<F> {
     pub(crate) fn closed() -> Self {
         Self(RwLock::new(None))

@@ -16,6 +16,7 @@ use spandrel_model::ids::Bucket;
 use super::error::{BlockError, panic_as_damage};
 use super::limits::{MIN_FILE_CACHE_BYTES, MIN_OPEN_FILES, WRITER_SHARES};
 use crate::disk::{Backend, Disk};
+use crate::guard::Guarded;
 
 /// Interval for checking whether a database is still being read.
 const USED_PAUSE: Duration = Duration::from_millis(1);
@@ -33,7 +34,7 @@ pub(crate) enum Purpose {
 /// An open database. One that is opened only for reading is not modified by opening and closing it, unlike others.
 pub(crate) enum Opened {
     ReadOnly(ReadOnlyDatabase),
-    Writable(Database),
+    Writable(Guarded),
 }
 
 impl Opened {
@@ -268,11 +269,11 @@ fn open_read_only(backend: Backend, cache_bytes: usize) -> Option<ReadOnlyDataba
     opened.ok()
 }
 
-fn open_database(backend: Backend, cache_bytes: usize) -> Result<Database, BlockError> {
+fn open_database(backend: Backend, cache_bytes: usize) -> Result<Guarded, BlockError> {
     panic_as_damage(|| {
         let mut builder = redb::Builder::new();
         builder.set_cache_size(cache_bytes);
-        Ok(builder.create_with_backend(backend)?)
+        Ok(builder.create_with_backend(backend)?.into())
     })
 }
 

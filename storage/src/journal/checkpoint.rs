@@ -11,6 +11,7 @@ use super::error::{Corruption, JournalError};
 use super::record::LsnRange;
 use super::store::{self, Commit, StoreError};
 use crate::disk::Disk;
+use crate::guard::Guarded;
 use crate::limits::{CHECKPOINT_CHUNK_BYTES, MAX_CHECKPOINT_BYTES, MIN_REDB_CACHE_BYTES};
 use crate::wire::Wire;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,7 +29,7 @@ const CACHE_BYTES: usize = 16 * MIN_REDB_CACHE_BYTES;
 
 /// The open file. After a failed write it refuses further ones, because its content on disk is unknown.
 pub(crate) struct CheckpointFile {
-    database: Database,
+    database: Guarded,
     poisoned: Mutex<Option<String>>,
 }
 
@@ -71,7 +72,7 @@ impl CheckpointFile {
         })
     }
 
-    fn create(disk: &dyn Disk, path: &Path) -> Result<Database, StoreError> {
+    fn create(disk: &dyn Disk, path: &Path) -> Result<Guarded, StoreError> {
         store::create_database(disk, path, CACHE_BYTES, |transaction| {
             transaction.open_table(CHECKPOINTS)?;
             Ok(())

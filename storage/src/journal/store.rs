@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::error::JournalError;
 use crate::disk::{Backend, Disk, DiskFile};
 use crate::guard;
+use crate::guard::Guarded;
 
 /// Version of the small blobs that [`seal_blob`] writes.
 const BLOB_VERSION: u8 = 1;
@@ -76,12 +77,12 @@ pub(crate) fn panic_as_damage<T>(
 pub(crate) fn open_database(
     backend: io::Result<Box<dyn DiskFile>>,
     cache_bytes: usize,
-) -> Result<Database, StoreError> {
+) -> Result<Guarded, StoreError> {
     let backend = backend.map_err(redb::Error::Io)?;
     panic_as_damage(|| {
         let mut builder = Builder::new();
         builder.set_cache_size(cache_bytes);
-        Ok(builder.create_with_backend(Backend(backend))?)
+        Ok(builder.create_with_backend(Backend(backend))?.into())
     })
 }
 
@@ -101,7 +102,7 @@ pub(crate) fn create_database(
     path: &Path,
     cache_bytes: usize,
     fill: impl FnOnce(&WriteTransaction) -> Result<(), StoreError>,
-) -> Result<Database, StoreError> {
+) -> Result<Guarded, StoreError> {
     let temporary = path.with_extension("tmp");
     let database = open_database(disk.create(&temporary), cache_bytes)?;
     write(&database, Commit::QuickRepair, fill)?;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
-use redb::{Database, ReadableTable, Table};
+use redb::{ReadableTable, Table};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 
 use super::frame::encoded::VerdictKey;
@@ -21,6 +21,7 @@ use super::record::{FrameId, LsnRange, SliceInfo};
 use super::store::{self, Commit, StoreError, open_blob, seal_blob};
 use crate::bloom::Filter;
 use crate::disk::Disk;
+use crate::guard::Guarded;
 use crate::limits::MAX_FRAME_BYTES;
 use drop_marks::DropMarks;
 use location::OpenLocations;
@@ -50,7 +51,7 @@ pub(crate) struct SliceSettings {
 pub(crate) struct Slice {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
-    pub(crate) database: Database,
+    pub(crate) database: Guarded,
     pub(crate) created: Created,
     pub(crate) piece_seal: PieceSeal,
     commit: Commit,
