@@ -8,7 +8,7 @@
 //! - Both indexes are derived from the blocks and may be deleted at any time.
 //!
 //! May depend on `model`. Owns redb, tantivy and zstd: none of their types leaves the crate, except through
-//! `Backend`, which lets redb use a disk. Must never know an actor or a socket, read a clock or start a
+//! `Backend`, which lets redb use a disk, and `GuardedWrites`. Must never know an actor or a socket, read a clock or start a
 //! thread: every call blocks, the caller chooses the thread and passes the time. The crate decides nothing: its callers
 //! say which traces are kept, and when to trim and expire.
 //!

@@ -4,21 +4,14 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use redb::Database;
 
 use crate::block::{BlockError, panic_as_damage};
 use crate::disk::{Backend, Disk};
-use crate::guard::catch_panic;
+use crate::guard::Guarded;
 
 /// Open files with a database, or none.
 #[derive(Debug)]
 pub(crate) struct Reopened<F>(RwLock<Option<F>>);
-
-impl<F> Drop for Reopened<F> {
-    fn drop(&mut self) {
-        catch_panic(|| drop(self.0.get_mut().take()));
-    }
-}
 
 impl<F> Reopened<F> {
     pub(crate) fn closed() -> Self {
@@ -76,8 +69,7 @@ impl<F> Reopened<F> {
         if let Err(error) = &done {
             let mut files = self.0.write();
             if let Some(open) = files.take() {
-                // Closing a damaged database may panic too.
-                catch_panic(|| drop(open));
+                drop(open);
                 on_close(error);
             }
         }
@@ -91,7 +83,7 @@ pub(crate) fn open_database(
     dir: &Path,
     name: &str,
     cache_bytes: usize,
-) -> Result<Database, BlockError> {
+) -> Result<Guarded, BlockError> {
     let path = dir.join(name);
     disk.create_dir_all(dir)?;
     let file = match disk.open(&path) {
@@ -100,5 +92,5 @@ pub(crate) fn open_database(
     };
     let mut builder = redb::Builder::new();
     builder.set_cache_size(cache_bytes);
-    Ok(builder.create_with_backend(Backend(file))?)
+    Ok(builder.create_with_backend(Backend(file))?.into())
 }

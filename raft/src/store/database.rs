@@ -9,6 +9,7 @@ use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spandrel_storage::disk::{Backend, Disk, DiskFile};
+use spandrel_storage::guard::GuardedWrites;
 use tokio::sync::watch;
 
 use super::Identity;
@@ -345,7 +346,7 @@ pub(super) fn put_bytes(
     bytes: &[u8],
 ) -> io::Result<()> {
     let mut table = transaction.open_table(META).map_err(redb_error)?;
-    table.insert(key, bytes).map_err(redb_error)?;
+    table.put(key, bytes).map_err(redb_error)?;
     Ok(())
 }
 

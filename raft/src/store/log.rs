@@ -6,6 +6,7 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+use spandrel_storage::guard::GuardedWrites;
 
 use super::Database;
 use super::database::{LOG, key, put, redb_error};
@@ -118,7 +119,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             for entry in entries {
                 let bytes = codec::seal(Kind::Entry, &entry).map_err(io::Error::other)?;
                 table
-                    .insert(entry.log_id.index, bytes.as_slice())
+                    .put(entry.log_id.index, bytes.as_slice())
                     .map_err(redb_error)?;
             }
             Ok(())

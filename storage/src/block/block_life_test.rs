@@ -20,6 +20,7 @@ use spandrel_test_spans::int;
 use super::block_test::*;
 use super::*;
 use crate::disk::{Disk, RealDisk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 use crate::page::testing::contexts;
 use crate::page::{PageBuilder, PageSpan, ValueKind};
 
@@ -299,7 +300,7 @@ pub(crate) fn damage_first_page(disk: &SimulatedDisk) {
     transaction
         .open_table(schema::CHUNKS)
         .unwrap()
-        .insert((0, 1, 0), bytes.as_slice())
+        .put((0, 1, 0), bytes.as_slice())
         .unwrap();
     transaction.commit().unwrap();
     drop((chunks, read, database));

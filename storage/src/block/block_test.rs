@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::disk::{Disk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 use crate::page::testing::contexts;
 use crate::page::{EncodedPage, FragmentHead, PageBuilder, PageSpan};
 
@@ -400,7 +401,7 @@ fn a_corrupt_batch_of_summaries_does_not_affect_others() {
     transaction
         .open_table(schema::SUMMARIES)
         .unwrap()
-        .insert(11, bytes.as_slice())
+        .put(11, bytes.as_slice())
         .unwrap();
     transaction.commit().unwrap();
     drop((batches, read, database));

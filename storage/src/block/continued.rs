@@ -12,6 +12,7 @@ use super::open_files::Purpose;
 use super::schema::META;
 use super::store::BlockStore;
 use super::write::commit;
+use crate::guard::GuardedWrites;
 use crate::wire::Wire;
 
 /// Tenant and trace to a [`ContinuedTrace`] with a checksum. Early blocks lack it.
@@ -110,7 +111,7 @@ impl BlockStore {
                     .map_or(*trace, |known| trace.with(known))
                     .encode(&mut row);
                 row.extend(xxh3_64(&row).to_le_bytes());
-                table.insert(key, row.as_slice())?;
+                table.put(key, row.as_slice())?;
             }
             Ok(())
         })
@@ -212,7 +213,7 @@ impl BlockStore {
 pub(crate) fn note_listed(transaction: &WriteTransaction) -> Result<(), BlockError> {
     transaction
         .open_table(META)?
-        .insert(LISTED_KEY, LIST_VERSION)?;
+        .put(LISTED_KEY, LIST_VERSION)?;
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use spandrel_model::summary::TraceSummary;
 use super::block_test::{DIR, later_page, open, spans, tenant, trace, write};
 use super::*;
 use crate::disk::{Disk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 use redb::ReadableTable;
 
 const BUCKET: Bucket = Bucket(5);
@@ -246,7 +247,7 @@ fn a_missing_batch_of_summaries_is_reported() {
     for first in [1, 11, 21] {
         let store = without_row(|transaction| {
             let mut batches = transaction.open_table(schema::SUMMARIES).unwrap();
-            assert!(batches.remove(first).unwrap().is_some());
+            assert!(batches.delete(first).unwrap().is_some());
         });
         assert_eq!(read_summaries(&store), None, "the batch from {first} on");
         let lost = store.summary_of(
@@ -263,7 +264,7 @@ fn a_missing_page_is_reported() {
     let store = without_row(|transaction| {
         let mut pages = transaction.open_table(schema::PAGES).unwrap();
         let first = pages.first().unwrap().unwrap().0.value();
-        assert!(pages.remove(first).unwrap().is_some());
+        assert!(pages.delete(first).unwrap().is_some());
     });
     assert_eq!(scan(&store, "a"), None);
 }
@@ -286,7 +287,7 @@ fn a_damaged_filter_hides_no_traces() {
         let filter = row.len() - 8;
         assert!(row[..filter].iter().any(|byte| *byte != 0));
         row[..filter].fill(0);
-        rows.insert(0, row.as_slice()).unwrap();
+        rows.put(0, row.as_slice()).unwrap();
     }
     transaction.commit().unwrap();
     drop(database);

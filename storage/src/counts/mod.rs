@@ -25,12 +25,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redb::{Database, ReadTransaction, ReadableDatabase};
+use redb::{ReadTransaction, ReadableDatabase};
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::Minute;
 
 use crate::block::{BlockError, durable};
 use crate::disk::Disk;
+use crate::guard::Guarded;
 use crate::limits::COUNTS_CACHE_BYTES;
 use crate::reopened::{Reopened, open_database};
 use schema::Writer;
@@ -85,7 +86,7 @@ pub struct CountStore {
     dir: PathBuf,
     /// The seed of the tables in which rows are merged.
     seed: u64,
-    database: Reopened<Database>,
+    database: Reopened<Guarded>,
     /// Held during a write, so that overviews are published in order.
     writing: Mutex<()>,
     overview: Mutex<Arc<Overview>>,
@@ -121,7 +122,7 @@ impl CountStore {
         opened.map_err(|error| failed(&error))
     }
 
-    fn open_file(&self, new: NewOrigin, now: UnixNanos) -> Result<Database, BlockError> {
+    fn open_file(&self, new: NewOrigin, now: UnixNanos) -> Result<Guarded, BlockError> {
         let database = open_database(&*self.disk, &self.dir, DATABASE, COUNTS_CACHE_BYTES)?;
         self.disk.sync_dir(&self.dir)?;
         self.disk.sync_dir(self.dir.parent().unwrap_or(&self.dir))?;
@@ -157,7 +158,7 @@ impl CountStore {
     /// Runs work on the database. An error closes the store.
     fn using<T>(
         &self,
-        work: impl FnOnce(&Database) -> Result<T, BlockError>,
+        work: impl FnOnce(&Guarded) -> Result<T, BlockError>,
     ) -> Result<T, CountsError> {
         let on_close = |error: &BlockError| {
             if error.is_damage() {

@@ -12,6 +12,7 @@ use super::schema::{Found, Writer, find, key_of};
 use super::sheet::{self, SheetId};
 use super::{CountStore, CountsError};
 use crate::block::{BlockError, corrupt};
+use crate::guard::GuardedWrites;
 use crate::limits::{MAX_SUMS_PER_SAVE, SUM_AFTER_MINUTES};
 
 /// The changes of one save.
@@ -88,7 +89,7 @@ impl Saving<'_, '_> {
                 self.merge(tenant, sum, &new)?;
             } else {
                 let open = (sum.minute.0, tenant.as_str(), sum.shape());
-                self.writer.open_hours.insert(open, ())?;
+                self.writer.open_hours.put(open, ())?;
             }
         }
         Ok(())
@@ -157,7 +158,7 @@ impl Saving<'_, '_> {
             };
             self.writer
                 .open_hours
-                .remove((hour, tenant.as_str(), shape))?;
+                .delete((hour, tenant.as_str(), shape))?;
             let id = SheetId::of(shape, hour, self.writer.overview.own);
             let named = tenant.parse::<TenantId>().ok().zip(id);
             let (tenant, sum) = named.ok_or_else(|| corrupt("the open hours"))?;

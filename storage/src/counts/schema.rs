@@ -7,6 +7,7 @@ use spandrel_model::services::Minute;
 use super::sheet::{Sheet, SheetId, SheetRows};
 use super::{Origin, Overview};
 use crate::block::{BlockError, corrupt};
+use crate::guard::GuardedWrites;
 
 /// Origin and revision.
 pub(super) type RecordKey = (u64, u64);
@@ -105,7 +106,7 @@ impl<'t> Writer<'t> {
     pub(super) fn finish(mut self) -> Result<Overview, BlockError> {
         let it = &self.overview;
         let row = (it.own, it.minutes_from.0, it.hours_from.0, it.bytes);
-        self.meta.insert((), row)?;
+        self.meta.put((), row)?;
         Ok(self.overview)
     }
 
@@ -142,7 +143,7 @@ impl<'t> Writer<'t> {
         record: &[u8],
         (tenant, id): (&TenantId, SheetId),
     ) -> Result<(), BlockError> {
-        let earlier = self.sheets.insert(key_of(tenant, id), key.1)?;
+        let earlier = self.sheets.put(key_of(tenant, id), key.1)?;
         let earlier = earlier.map_or(0, |revision| revision.value());
         self.replace_record(key, record, earlier)?;
         self.skip(key)
@@ -158,7 +159,7 @@ impl<'t> Writer<'t> {
         tenant: &TenantId,
         id: SheetId,
     ) -> Result<(), BlockError> {
-        let removed = self.sheets.remove(key_of(tenant, id))?;
+        let removed = self.sheets.delete(key_of(tenant, id))?;
         let revision = removed.map_or(0, |revision| revision.value());
         self.remove_record((id.origin, revision))
     }
@@ -175,7 +176,7 @@ impl<'t> Writer<'t> {
     }
 
     fn advance(&mut self, (origin, last): RecordKey, of_header: u64) -> Result<(), BlockError> {
-        self.origins.insert(origin, (last, of_header))?;
+        self.origins.put(origin, (last, of_header))?;
         self.overview.revisions.insert(origin, last);
         Ok(())
     }
@@ -187,13 +188,13 @@ impl<'t> Writer<'t> {
         earlier: u64,
     ) -> Result<(), BlockError> {
         self.remove_record((key.0, earlier))?;
-        self.records.insert(key, record)?;
+        self.records.put(key, record)?;
         self.overview.bytes = self.overview.bytes.saturating_add(record.len() as u64);
         Ok(())
     }
 
     fn remove_record(&mut self, key: RecordKey) -> Result<(), BlockError> {
-        let removed = self.records.remove(key)?.map_or(0, |it| it.value().len());
+        let removed = self.records.delete(key)?.map_or(0, |it| it.value().len());
         self.overview.bytes = self.overview.bytes.saturating_sub(removed as u64);
         Ok(())
     }

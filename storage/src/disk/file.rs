@@ -38,8 +38,14 @@ impl StorageBackend for Backend {
         Ok(self.0.len()?)
     }
 
+    /// A damaged branch can name a page beyond the end of the file. That page is read as zeros, like a bad sector,
+    /// because after an error redb would refuse every later call on the file. A cut header, at offset 0, stays an error.
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        Ok(self.0.read(offset, out)?)
+        match self.0.read(offset, out) {
+            Err(error) if offset > 0 && error.kind() == io::ErrorKind::UnexpectedEof => out.fill(0),
+            read => read?,
+        }
+        Ok(())
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {

@@ -11,7 +11,7 @@ use super::error::{Corruption, JournalError};
 use super::record::LsnRange;
 use super::store::{self, Commit, StoreError};
 use crate::disk::Disk;
-use crate::guard::Guarded;
+use crate::guard::{Guarded, GuardedWrites};
 use crate::limits::{CHECKPOINT_CHUNK_BYTES, MAX_CHECKPOINT_BYTES, MIN_REDB_CACHE_BYTES};
 use crate::wire::Wire;
 use xxhash_rust::xxh3::xxh3_64;
@@ -124,7 +124,7 @@ impl CheckpointFile {
             let mut discarded = transaction.open_table(DISCARDED)?;
             let key = (range.shard.0, range.first.0);
             let known = discarded.get(key)?.map_or(0, |known| known.value());
-            discarded.insert(key, range.last.0.max(known))?;
+            discarded.put(key, range.last.0.max(known))?;
             Ok(())
         })
     }
@@ -139,10 +139,10 @@ impl CheckpointFile {
         self.write_with(|transaction| {
             let mut discarded = transaction.open_table(DISCARDED)?;
             for first in removed {
-                discarded.remove((shard.0, first.0))?;
+                discarded.delete((shard.0, first.0))?;
             }
             for range in remaining {
-                discarded.insert((range.shard.0, range.first.0), range.last.0)?;
+                discarded.put((range.shard.0, range.first.0), range.last.0)?;
             }
             Ok(())
         })
@@ -211,10 +211,10 @@ fn replace(
 ) -> Result<(), StoreError> {
     let mut next = 0_u32;
     for (chunk, piece) in (0_u32..).zip(row.chunks(CHECKPOINT_CHUNK_BYTES)) {
-        table.insert((shard.0, chunk), piece)?;
+        table.put((shard.0, chunk), piece)?;
         next = chunk + 1;
     }
-    while table.remove((shard.0, next))?.is_some() {
+    while table.delete((shard.0, next))?.is_some() {
         next += 1;
     }
     Ok(())

@@ -8,8 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::JournalError;
 use crate::disk::{Backend, Disk, DiskFile};
-use crate::guard;
-use crate::guard::Guarded;
+use crate::guard::{self, Guarded};
 
 /// Version of the small blobs that [`seal_blob`] writes.
 const BLOB_VERSION: u8 = 1;

@@ -2,6 +2,7 @@
 
 use spandrel_model::search::{SearchOrder, SearchRequest};
 use spandrel_storage::block::PagePlace;
+use spandrel_storage::guard::GuardedWrites;
 
 use crate::query_test::cluster::support::{Sent, TestNode, span};
 use crate::query_test::cluster::{tenant, uncached};
@@ -59,7 +60,7 @@ async fn very_late_spans_are_in_their_trace_from_the_first_search_after_an_upgra
             change
                 .open_table(meta)
                 .unwrap()
-                .remove("continued")
+                .delete("continued")
                 .unwrap()
                 .is_some()
         );

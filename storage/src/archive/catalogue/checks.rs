@@ -7,6 +7,7 @@ use super::schema::{HEADS, MISFILED, damaged};
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
 use crate::archive::manifest::ArchiveId;
+use crate::guard::GuardedWrites;
 
 /// What is known about the fragments of an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +56,7 @@ impl Catalogue {
         self.using(|files| {
             files.write(|transaction| {
                 let mut table = transaction.open_table(MISFILED)?;
-                table.insert((id.bucket.0, id.hash), filing != Filing::Right)?;
+                table.put((id.bucket.0, id.hash), filing != Filing::Right)?;
                 Ok(())
             })
         })

@@ -10,6 +10,7 @@ use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
 use crate::archive::manifest::ArchiveId;
 use crate::block::ContinuedTrace;
+use crate::guard::GuardedWrites;
 
 impl Catalogue {
     /// Stores the list of an archive.
@@ -32,7 +33,7 @@ impl Catalogue {
                 let key = (id.tenant.as_str(), id.bucket.0, id.hash);
                 transaction
                     .open_table(CONTINUED)?
-                    .insert(key, (earliest, has_divided, list.as_slice()))?;
+                    .put(key, (earliest, has_divided, list.as_slice()))?;
                 Ok(())
             })
         })

@@ -11,6 +11,7 @@ use super::write::change_freed;
 use crate::archive::limits::{MAX_MERGED_ARCHIVES, MAX_MERGED_IDS, MERGE_FACTOR, MERGE_STEP_IDS};
 use crate::block::BlockError;
 use crate::disk::DiskFile;
+use crate::guard::GuardedWrites;
 use crate::values::{IdEntry, IdLayout};
 
 /// The source of some ids.
@@ -194,7 +195,7 @@ impl Merge {
             week.files.sort_by_key(|file| file.places.start);
             let new = week.merged..week.merged.max(file.places.end);
             (week.merged, week.next_file) = (new.end, file.number + 1);
-            weeks.insert(file.week, week.encode().as_slice())?;
+            weeks.put(file.week, week.encode().as_slice())?;
 
             let (places, mut ids) = (
                 transaction.open_table(PLACES)?,
@@ -204,7 +205,7 @@ impl Merge {
             for archive in PlacedArchive::all_in(&places, file.week, new)? {
                 let PlacedArchive { id, layout, .. } = archive?;
                 for group in 0..layout.groups() {
-                    let removed = ids.remove((id.bucket.0, id.hash, group))?;
+                    let removed = ids.delete((id.bucket.0, id.hash, group))?;
                     bytes += removed.map_or(0, |row| row.value().len() as u64);
                 }
             }

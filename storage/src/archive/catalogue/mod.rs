@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
+use redb::{ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 use spandrel_model::cold::ArchiveTotals;
 use spandrel_model::ids::Bucket;
 
@@ -28,6 +28,7 @@ use super::limits::CATALOGUE_CACHE_BYTES;
 use crate::block::{BlockError, durable};
 use crate::byte_cache::ByteCache;
 use crate::disk::Disk;
+use crate::guard::Guarded;
 use crate::reopened::{Reopened, open_database};
 pub use checks::Filing;
 use directory::DirectoryWork;
@@ -65,7 +66,7 @@ pub struct Catalogue {
 
 #[derive(Debug)]
 struct Files {
-    database: Database,
+    database: Guarded,
     /// Leads from trace ids to parts: see the module `directory`.
     ids: IdFiles,
     merge: Mutex<Option<Merge>>,

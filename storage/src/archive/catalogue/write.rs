@@ -19,6 +19,7 @@ use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
 use crate::archive::manifest::{ArchiveId, Manifest};
 use crate::block::{BlockError, Census};
+use crate::guard::GuardedWrites;
 
 impl Catalogue {
     /// Stores groups of an archive's ids from the number `first` on: the pieces of [`Head::id_groups`]. With the last
@@ -44,7 +45,7 @@ impl Catalogue {
                 }
                 let mut ids = transaction.open_table(IDS)?;
                 for (group, bytes) in (first..).zip(groups) {
-                    ids.insert((bucket.0, hash, group), bytes.as_ref())?;
+                    ids.put((bucket.0, hash, group), bytes.as_ref())?;
                 }
                 let added: u64 = groups.iter().map(|group| group.len() as u64).sum();
                 change_freed(transaction, |freed| freed.saturating_sub(added))?;
@@ -79,7 +80,7 @@ impl Catalogue {
                 let mut table = transaction.open_table(VOCABULARIES)?;
                 for (id, vocabulary) in archives {
                     if heads.get((id.bucket.0, id.hash))?.is_some() {
-                        table.insert((id.bucket.0, id.hash), vocabulary.encode().as_slice())?;
+                        table.put((id.bucket.0, id.hash), vocabulary.encode().as_slice())?;
                     }
                 }
                 Ok(())
@@ -135,7 +136,7 @@ impl Catalogue {
             files.write(|transaction| {
                 let mut counts = transaction.open_table(COUNTS)?;
                 counts.retain(|bucket, _| has_block(Bucket(bucket)))?;
-                counts.insert(bucket.0, encode_census(census).as_slice())?;
+                counts.put(bucket.0, encode_census(census).as_slice())?;
                 Ok(())
             })
         })
@@ -145,9 +146,9 @@ impl Catalogue {
 fn add_head(transaction: &WriteTransaction, head: &Head, bytes: &[u8]) -> Result<(), BlockError> {
     let id = &head.entry.id;
     let mut heads = transaction.open_table(HEADS)?;
-    heads.insert((id.bucket.0, id.hash), bytes)?;
+    heads.put((id.bucket.0, id.hash), bytes)?;
     let mut lacking = transaction.open_table(LACKING)?;
-    lacking.remove((id.tenant.as_str(), id.bucket.0, id.hash))?;
+    lacking.delete((id.tenant.as_str(), id.bucket.0, id.hash))?;
     place(transaction, head)
 }
 
@@ -163,9 +164,9 @@ pub(super) fn place(transaction: &WriteTransaction, head: &Head) -> Result<(), B
         layout: run.id_layout(),
     };
     let mut places = transaction.open_table(PLACES)?;
-    places.insert((number, week.next_place), archive.encode().as_slice())?;
+    places.put((number, week.next_place), archive.encode().as_slice())?;
     week.next_place = archive.places.end;
-    weeks.insert(number, week.encode().as_slice())?;
+    weeks.put(number, week.encode().as_slice())?;
     Ok(())
 }
 
@@ -175,7 +176,7 @@ pub(super) fn change_freed(
 ) -> Result<(), BlockError> {
     let mut table = transaction.open_table(FREED)?;
     let before = table.get(())?.map_or(0, |row| row.value());
-    table.insert((), change(before))?;
+    table.put((), change(before))?;
     Ok(())
 }
 
@@ -189,10 +190,10 @@ fn remove_hour(transaction: &WriteTransaction, bucket: Bucket) -> Result<(), Blo
     };
     let mut lacking = transaction.open_table(LACKING)?;
     for ArchiveId { tenant, hash, .. } in earlier.archives().map(|entry| &entry.id) {
-        archives.remove((tenant.as_str(), bucket.0))?;
-        lacking.remove((tenant.as_str(), bucket.0, *hash))?;
+        archives.delete((tenant.as_str(), bucket.0))?;
+        lacking.delete((tenant.as_str(), bucket.0, *hash))?;
     }
-    hours.remove(bucket.0)?;
+    hours.delete(bucket.0)?;
     Ok(())
 }
 
@@ -203,12 +204,10 @@ fn add_hour(
 ) -> Result<(), BlockError> {
     let bucket = manifest.bucket.0;
     let row = encode_hour(hour, manifest.tenants.keys());
-    transaction
-        .open_table(HOURS)?
-        .insert(bucket, row.as_slice())?;
+    transaction.open_table(HOURS)?.put(bucket, row.as_slice())?;
     let mut archives = transaction.open_table(ARCHIVES)?;
     for (tenant, entries) in &manifest.tenants {
-        archives.insert(
+        archives.put(
             (tenant.as_str(), bucket),
             encode_archives(entries).as_slice(),
         )?;
@@ -219,7 +218,7 @@ fn add_hour(
     );
     for ArchiveId { tenant, hash, .. } in manifest.archives().map(|entry| &entry.id) {
         if heads.get((bucket, *hash))?.is_none() {
-            lacking.insert((tenant.as_str(), bucket, *hash), ())?;
+            lacking.put((tenant.as_str(), bucket, *hash), ())?;
         }
     }
     Ok(())

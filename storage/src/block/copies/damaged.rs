@@ -20,6 +20,7 @@ use crate::block::read::stored_page::{page_error, remove_chunks};
 use crate::block::schema::{BOUNDS, CHUNKS, Located, PAGES, locator_key};
 use crate::block::store::BlockStore;
 use crate::block::write::commit;
+use crate::guard::GuardedWrites;
 use crate::page::EncodedPage;
 
 /// The locators of fragments, by tenant, shard, trace and fragment.
@@ -62,9 +63,9 @@ impl BlockStore {
             let mut meta = commit::get_meta(&transaction)?;
             for PagePlace { tenant, page } in places {
                 remove_chunks(&mut transaction.open_table(CHUNKS)?, (tenant, page))?;
-                transaction.open_table(BOUNDS)?.remove((tenant, page))?;
+                transaction.open_table(BOUNDS)?.delete((tenant, page))?;
                 remove_sums(&transaction, (tenant, page))?;
-                if let Some(row) = transaction.open_table(PAGES)?.remove((tenant, page))? {
+                if let Some(row) = transaction.open_table(PAGES)?.delete((tenant, page))? {
                     meta.spans = meta.spans.saturating_sub(u64::from(row.value().0));
                 }
             }

@@ -11,6 +11,7 @@ use crate::block::open_files::Purpose;
 use crate::block::schema::PAGES;
 use crate::block::*;
 use crate::disk::{Disk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 
 const BUCKET: Bucket = Bucket(7);
 const SHARDS: u64 = 8;
@@ -247,8 +248,8 @@ fn a_page_that_is_listed_under_a_damaged_key_is_stored_again() {
         let database = second.open.get(BUCKET, path, Purpose::Write).unwrap();
         let transaction = database.begin_write().unwrap();
         let mut pages = transaction.open_table(PAGES).unwrap();
-        let row = pages.remove((0, 3)).unwrap().unwrap().value();
-        pages.insert((tenant, page), row).unwrap();
+        let row = pages.delete((0, 3)).unwrap().unwrap().value();
+        pages.put((tenant, page), row).unwrap();
         drop(pages);
         transaction.commit().unwrap();
         drop(database);

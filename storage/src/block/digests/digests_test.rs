@@ -14,6 +14,7 @@ use crate::block::block_test::{DIR, open, scan, tenant, write};
 use crate::block::schema::SUMS;
 use crate::block::{BlockSnapshot, BlockStore};
 use crate::disk::{Backend, Disk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 use crate::page::{PageBuilder, PageSpan};
 
 const BUCKET: Bucket = Bucket(5);
@@ -133,9 +134,9 @@ fn a_misplaced_row_hides_nothing() {
     let store = three_pages(|transaction| {
         let mut bounds = transaction.open_table(BOUNDS).unwrap();
         let first = bounds.get((0, 1)).unwrap().unwrap().value().to_vec();
-        bounds.insert((0, 3), &*first).unwrap();
+        bounds.put((0, 3), &*first).unwrap();
         let mut lists = transaction.open_table(KEYS).unwrap();
-        lists.insert((0, 1), &*first).unwrap();
+        lists.put((0, 1), &*first).unwrap();
     });
     commit_keys(&store, 30, 2);
     assert_eq!(traces_and_pages(&store, "{ .n > 28 }"), (1, 1));

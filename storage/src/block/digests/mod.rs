@@ -17,6 +17,7 @@ use super::error::{BlockError, KeyOrder, panic_as_damage};
 use super::file::View;
 use super::read::snapshot::ListedPage;
 use super::schema::{BOUNDS, KEYS, PAGES};
+use crate::guard::GuardedWrites;
 use crate::page::{Bounds, Digest, EncodedPage, KeyList};
 use crate::wire::Wire;
 
@@ -39,7 +40,7 @@ pub(crate) fn put_digest(
         return Ok(());
     };
     let row = seal_row(OF_BOUNDS, place, |row| bounds.write(row));
-    transaction.open_table(BOUNDS)?.insert(place, &*row)?;
+    transaction.open_table(BOUNDS)?.put(place, &*row)?;
     if keys.is_whole() {
         put_keys(transaction, place, keys)?;
     }
@@ -72,7 +73,7 @@ fn put_keys(
         row.extend(page.to_le_bytes());
         list.write(row);
     });
-    lists.insert(first, &*row)?;
+    lists.put(first, &*row)?;
     Ok(())
 }
 

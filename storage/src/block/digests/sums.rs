@@ -10,6 +10,7 @@ use crate::block::error::BlockError;
 use crate::block::limits::{MIN_SUMMED_SPANS, SUMS_PAGE_SHARE, SUMS_ROW_BYTES};
 use crate::block::read::stored_page::read_chunks;
 use crate::block::schema::SUMS;
+use crate::guard::GuardedWrites;
 use crate::page::{EncodedPage, PageBytes, PageError, encode_sums};
 
 const OF_SUMS: u8 = b'S';
@@ -31,7 +32,7 @@ pub(super) fn put_sums(
         let mut table = transaction.open_table(SUMS)?;
         for (chunk, number) in sums.chunks(SUMS_ROW_BYTES).zip(0..=u16::MAX) {
             let key = key_of(place, number);
-            table.insert(key, &*seal_row(OF_SUMS, key, |row| row.extend(chunk)))?;
+            table.put(key, &*seal_row(OF_SUMS, key, |row| row.extend(chunk)))?;
         }
     }
     Ok(())

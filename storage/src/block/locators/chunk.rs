@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{ALL_KEYS, LocatorKey};
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::LOCATOR_CHUNK_BYTES;
+use crate::guard::GuardedWrites;
 
 const KEY_BYTES: usize = size_of::<LocatorKey>();
 const CHECKSUM_BYTES: usize = 8;
@@ -177,7 +178,7 @@ impl<'t> Writer<'t> {
     fn store(&mut self, last: LocatorKey) -> Result<(), BlockError> {
         let key = row_key(self.run, &last);
         self.chunk.extend(checksum(&key, &self.chunk));
-        self.table.insert(&key, self.chunk.as_slice())?;
+        self.table.put(&key, self.chunk.as_slice())?;
         self.chunk.clear();
         self.chunk.extend_from_slice(&last);
         Ok(())

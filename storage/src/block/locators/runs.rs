@@ -16,6 +16,7 @@ use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{LEAF_LOCATORS, RUN_FILTER_BITS, SETTLED_RUN_RATIO};
 use crate::block::schema::META;
 use crate::bloom::Filter;
+use crate::guard::GuardedWrites;
 use crate::wire::Wire;
 
 /// The key of the row of [`META`] with the [`List`].
@@ -49,7 +50,7 @@ impl List {
         row.extend(xxh3_64(&row).to_le_bytes());
         transaction
             .open_table(META)?
-            .insert(LIST_KEY, row.as_slice())?;
+            .put(LIST_KEY, row.as_slice())?;
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use crate::block::block_test::{fetch, open, spans, tenant, write};
 use crate::block::schema::{META, Meta};
 use crate::block::write::commit::{durable, initialise};
 use crate::disk::{Backend, Disk, SimulatedDisk};
+use crate::guard::GuardedWrites;
 
 struct Database(redb::Database, RunFilters);
 
@@ -168,7 +169,7 @@ fn a_damaged_chunk_is_reported_and_stops_no_commit() {
         let mut chunks = transaction.open_table(chunk::RUNS).unwrap();
         let third = chunks.iter().unwrap().nth(2).unwrap().unwrap().0;
         let third = { *{ third }.value() };
-        chunks.remove(&third).unwrap().unwrap();
+        chunks.delete(&third).unwrap().unwrap();
     }
     transaction.commit().unwrap();
     for first in [1_000, 2_000, 3_000] {

@@ -12,6 +12,7 @@ use super::{ALL_KEYS, Changes, LocatorKey, Rows, TraceKey, Visit};
 use crate::block::error::{BlockError, KeyOrder, check_place, corrupt};
 use crate::block::limits::LEAF_LOCATORS;
 use crate::block::schema::{LOCATOR, locator_key};
+use crate::guard::GuardedWrites;
 
 pub(crate) struct Table(ReadOnlyTable<&'static LocatorKey, &'static [u8]>);
 
@@ -83,8 +84,8 @@ impl Table {
         let mut table = transaction.open_table(LOCATOR)?;
         for (key, located) in changes {
             match located {
-                Some(located) => table.insert(key, located.encode().as_slice())?,
-                None => table.remove(key)?,
+                Some(located) => table.put(key, located.encode().as_slice())?,
+                None => table.delete(key)?,
             };
         }
         Ok(())
@@ -93,7 +94,7 @@ impl Table {
     pub(super) fn fill(transaction: &WriteTransaction, rows: Rows<'_>) -> Result<(), BlockError> {
         let mut table = transaction.open_table(LOCATOR)?;
         rows(&mut |key, located| {
-            table.insert(key, located)?;
+            table.put(key, located)?;
             Ok(ControlFlow::Continue(()))
         })
     }

@@ -20,6 +20,7 @@ use crate::block::schema::{Located, META, Meta};
 use crate::block::store::BlockStore;
 use crate::block::write::commit::{BlockWrite, Key, get_meta};
 use crate::block::write::rewrite::BlockRewrite;
+use crate::guard::GuardedWrites;
 
 /// The row of [`META`] with the last page up to which no fragment is misfiled.
 const CHECKED_KEY: &str = "checked";
@@ -61,7 +62,7 @@ pub(in crate::block) fn note_checked(
     let last_page = meta.last_page.to_le_bytes();
     transaction
         .open_table(META)?
-        .insert(CHECKED_KEY, last_page.as_slice())?;
+        .put(CHECKED_KEY, last_page.as_slice())?;
     Ok(())
 }
 

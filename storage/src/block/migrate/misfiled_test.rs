@@ -7,6 +7,7 @@ use spandrel_model::ids::Bucket;
 use super::*;
 use crate::block::block_test::{fetch, open, page, spans, summary, tenant, write};
 use crate::disk::SimulatedDisk;
+use crate::guard::GuardedWrites;
 
 const DRAFTS: &str = "/drafts";
 
@@ -21,7 +22,7 @@ fn disk_with_leak(seed: u64) -> SimulatedDisk {
     store.commit(&write(6, "shop", 30..35)).unwrap();
     for bucket in [5, 6] {
         let forget = |transaction: &WriteTransaction| {
-            transaction.open_table(META)?.remove(CHECKED_KEY)?;
+            transaction.open_table(META)?.delete(CHECKED_KEY)?;
             Ok(())
         };
         store.change(Bucket(bucket), forget).unwrap();

@@ -20,6 +20,7 @@ use crate::block::schema::{
     locator_key, resource_key,
 };
 use crate::block::summaries;
+use crate::guard::GuardedWrites;
 use crate::page::{EncodedPage, PlacedFragment};
 
 /// The data that one transaction adds to a block.
@@ -76,7 +77,7 @@ pub(crate) fn get_meta(transaction: &WriteTransaction) -> Result<Meta, BlockErro
 pub(crate) fn put_meta(transaction: &WriteTransaction, meta: &Meta) -> Result<(), BlockError> {
     transaction
         .open_table(META)?
-        .insert(META_KEY, meta.encode().as_slice())?;
+        .put(META_KEY, meta.encode().as_slice())?;
     note_checked(transaction, meta)
 }
 
@@ -106,7 +107,7 @@ fn tenant_number(transaction: &WriteTransaction, tenant: &TenantId) -> Result<u1
             limit: MAX_BLOCK_TENANTS,
         });
     };
-    tenants.insert(tenant.as_str(), next)?;
+    tenants.put(tenant.as_str(), next)?;
     Ok(next)
 }
 
@@ -241,7 +242,7 @@ fn put_summaries(
     let mut batches = transaction.open_table(SUMMARIES)?;
     for batch in summaries.chunks(SUMMARY_BATCH) {
         let stored = summaries::encode(tenant, batch)?;
-        batches.insert(meta.last_sequence + 1, stored.as_slice())?;
+        batches.put(meta.last_sequence + 1, stored.as_slice())?;
         meta.last_sequence += batch.len() as u64;
     }
     Ok(())
@@ -302,13 +303,11 @@ pub(crate) fn put_page(
 ) -> Result<(), BlockError> {
     let mut chunks = transaction.open_table(CHUNKS)?;
     for (chunk, number) in page.bytes.chunks(CHUNK_BYTES).zip(0u32..) {
-        chunks.insert((tenant, page_id, number), chunk)?;
+        chunks.put((tenant, page_id, number), chunk)?;
     }
     let bytes = u32::try_from(page.bytes.len()).unwrap_or(u32::MAX);
     let row = (page.span_count, bytes, page.min_start.0, latest_start.0);
-    transaction
-        .open_table(PAGES)?
-        .insert((tenant, page_id), row)?;
+    transaction.open_table(PAGES)?.put((tenant, page_id), row)?;
     put_digest(transaction, (tenant, page_id), page)?;
     let mut resources = transaction.open_table(RESOURCES)?;
     for context in &page.contexts {
@@ -316,7 +315,7 @@ pub(crate) fn put_page(
         let known = resources.get(&key)?;
         // A damaged one is replaced.
         if known.is_none_or(|known| known.value() != context.bytes) {
-            resources.insert(&key, context.bytes.as_ref())?;
+            resources.put(&key, context.bytes.as_ref())?;
         }
     }
     Ok(())

@@ -16,6 +16,7 @@ use crate::block::schema::{
     BOUNDS, CHUNKS, FILTER, KEYS, Meta, PAGES, RESOURCES, SUMMARIES, SUMS, TENANTS,
 };
 use crate::block::store::BlockStore;
+use crate::guard::GuardedWrites;
 
 impl BlockStore {
     /// Removes the spans of tenants from a sealed block, and returns their number. The other pages keep their numbers, so
@@ -134,7 +135,7 @@ fn copy<K: redb::Key + 'static, V: redb::Value + 'static>(
         last = Some(bytes);
         rows += 1;
         if wanted(key.value()) {
-            target.insert(key.value(), value.value())?;
+            target.put(key.value(), value.value())?;
         }
     }
     if rows == source.len()? {

@@ -20,6 +20,7 @@ use crate::block::file::{BlockFile, View};
 use crate::block::limits::{EXPORT_BYTES, REWRITE_PASSES, REWRITE_STEP_SUMMARIES};
 use crate::block::schema::{META, PAGES, TENANTS, locator_key};
 use crate::block::store::{BlockOptions, BlockStore};
+use crate::guard::GuardedWrites;
 use crate::page::EncodedPage;
 
 impl BlockWrite {
@@ -254,7 +255,7 @@ impl BlockRewrite {
     fn copy_continued(&self, view: &View) -> Result<(), BlockError> {
         if view.table(META)?.get(LISTED_KEY)?.is_none() {
             self.draft.change(self.old.bucket, |transaction| {
-                transaction.open_table(META)?.remove(LISTED_KEY)?;
+                transaction.open_table(META)?.delete(LISTED_KEY)?;
                 Ok(())
             })?;
         }

@@ -17,6 +17,7 @@ use crate::block::open_files::Purpose;
 use crate::block::read::stored_page::{StoredPage, contexts_in, remove_chunks};
 use crate::block::schema::{BOUNDS, CHUNKS, FILTER, Meta, PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
+use crate::guard::GuardedWrites;
 use crate::page::{EncodedPage, PageMerger, PageReader};
 
 /// A page with less than this fraction (1 / n) of a full page's spans is rewritten.
@@ -124,7 +125,7 @@ fn store_filter(
     rows.retain(|_, _| false)?;
     let mut count = 0;
     for (row, number) in filter.rows().zip(0u32..) {
-        rows.insert(number, encode_row(block_id, number, row).as_slice())?;
+        rows.put(number, encode_row(block_id, number, row).as_slice())?;
         count += 1;
     }
     Ok(count)
@@ -238,9 +239,9 @@ impl Merger<'_> {
             let mut pages = transaction.open_table(PAGES)?;
             for page in old {
                 remove_chunks(&mut chunks, (tenant, *page))?;
-                transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
+                transaction.open_table(BOUNDS)?.delete((tenant, *page))?;
                 remove_sums(transaction, (tenant, *page))?;
-                if let Some(row) = pages.remove((tenant, *page))? {
+                if let Some(row) = pages.delete((tenant, *page))? {
                     latest_start = latest_start.max(UnixNanos(row.value().3));
                 }
             }

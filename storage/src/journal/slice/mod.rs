@@ -21,7 +21,7 @@ use super::record::{FrameId, LsnRange, SliceInfo};
 use super::store::{self, Commit, StoreError, open_blob, seal_blob};
 use crate::bloom::Filter;
 use crate::disk::Disk;
-use crate::guard::Guarded;
+use crate::guard::{Guarded, GuardedWrites};
 use crate::limits::MAX_FRAME_BYTES;
 use drop_marks::DropMarks;
 use location::OpenLocations;
@@ -163,7 +163,7 @@ impl Slice {
         };
         let database = store::create_database(disk, path, settings.cache_bytes, |transaction| {
             let mut meta = transaction.open_table(META)?;
-            meta.insert(CREATED, &*seal_blob(&created.encode()))?;
+            meta.put(CREATED, &*seal_blob(&created.encode()))?;
             transaction.open_table(FRAMES)?;
             transaction.open_table(DIRECTORY)?;
             transaction.open_table(VERDICTS)?;
@@ -253,13 +253,13 @@ impl Slice {
         store::write(&self.database, self.commit, |transaction| {
             if is_first {
                 let mut meta = transaction.open_table(META)?;
-                meta.insert(CARRIED, &*seal_blob(&encode_carried(carried)))?;
+                meta.put(CARRIED, &*seal_blob(&encode_carried(carried)))?;
             }
             let mut pieces = transaction.open_table(FRAMES)?;
             let mut directory = transaction.open_table(DIRECTORY)?;
             for (sequence, frame) in (first_sequence..).zip(frames) {
                 self.insert_pieces(&mut pieces, sequence, frame.bytes, boot)?;
-                directory.insert(sequence, &*seal_blob(&frame.row.encode()))?;
+                directory.put(sequence, &*seal_blob(&frame.row.encode()))?;
             }
             Ok(())
         })?;
@@ -302,7 +302,7 @@ impl Slice {
                 len: u32::try_from(payload.len()).map_err(|_| too_large())?,
             };
             let key = (sequence, u32::from(piece));
-            let mut row = table.insert_reserve(key, HEADER_BYTES + payload.len())?;
+            let mut row = table.reserve(key, HEADER_BYTES + payload.len())?;
             self.piece_seal.write(head, payload, row.as_mut());
         }
         Ok(())

@@ -6,6 +6,7 @@ use super::rows::{FILTER, LOCATIONS, META, SEALED, Sealed, VERDICTS};
 use super::verdict_index;
 use super::{Index, Slice, State, decoded};
 use crate::bloom::Filter;
+use crate::guard::GuardedWrites;
 use crate::journal::store::{self, Commit, StoreError, open_blob, seal_blob};
 use crate::limits::FRAME_CHUNK_BYTES;
 
@@ -42,15 +43,15 @@ impl Slice {
         store::write(&self.database, Commit::QuickRepair, |transaction| {
             let mut table = transaction.open_table(VERDICTS)?;
             for (first, chunk) in &verdicts {
-                table.insert(*first, &*seal_blob(chunk))?;
+                table.put(*first, &*seal_blob(chunk))?;
             }
             let mut table = transaction.open_table(LOCATIONS)?;
             for (shard, first, chunk) in &locations {
-                table.insert((shard.0, *first), &*seal_blob(chunk))?;
+                table.put((shard.0, *first), &*seal_blob(chunk))?;
             }
             write_filter(transaction, &filter)?;
             let mut meta = transaction.open_table(META)?;
-            meta.insert(SEALED, &*seal_blob(&sealed.encode()))?;
+            meta.put(SEALED, &*seal_blob(&sealed.encode()))?;
             Ok(())
         })?;
         let open = std::mem::replace(&mut self.state.write().index, Index::Sealed(filter));
@@ -80,7 +81,7 @@ fn write_filter(transaction: &WriteTransaction, filter: &Filter) -> Result<(), S
     let mut table = transaction.open_table(FILTER)?;
     let bytes = filter.to_bytes();
     for (number, piece) in (0_u32..).zip(bytes.chunks(FRAME_CHUNK_BYTES)) {
-        table.insert(number, &*seal_blob(piece))?;
+        table.put(number, &*seal_blob(piece))?;
     }
     Ok(())
 }
