@@ -112,12 +112,19 @@ impl Answer {
 
 #[cfg(test)]
 mod tests {
+    use openraft::entry::RaftEntry;
+    use openraft::raft::StreamAppendError;
     use proptest::prelude::*;
     use spandrel_model::ids::NodeId;
 
     use super::*;
     use crate::codec_oracle::{check_message, resealed};
-    use crate::state::NodeState;
+    use crate::state::{Applied, NodeState};
+    use crate::types::{Entry, LogId};
+
+    fn log_id(index: u64) -> LogId {
+        LogId::new(Vote::new(3, 1).leader_id, index)
+    }
 
     fn requests() -> Vec<Request> {
         let command = Command::SetNodeState {
@@ -135,14 +142,16 @@ mod tests {
         };
         let append = AppendEntriesRequest {
             vote: Vote::new(1, 1),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
+            prev_log_id: Some(log_id(7)),
+            entries: vec![Entry::new_normal(log_id(8), command.clone())],
+            leader_commit: Some(log_id(6)),
         };
         let bodies = [
             RequestBody::Propose(command),
             RequestBody::Snapshot(chunk),
             RequestBody::Append(append),
+            RequestBody::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(7)))),
+            RequestBody::PreVote(VoteRequest::new(Vote::new(4, 2), None)),
             RequestBody::ReadIndex,
         ];
         let request = |body| Request {
@@ -153,11 +162,44 @@ mod tests {
         bodies.into_iter().map(request).collect()
     }
 
+    fn answers() -> [Answer; 9] {
+        let vote = Vote::new(4, 2);
+        [
+            Answer::Append(Ok(Some(log_id(8)))),
+            Answer::Append(Err(StreamAppendError::Conflict(log_id(7)))),
+            Answer::Append(Err(StreamAppendError::HigherVote(vote))),
+            Answer::Vote(VoteResponse::new(vote, Some(log_id(7)), true)),
+            Answer::SnapshotMore,
+            Answer::Snapshot(SnapshotResponse::new(vote)),
+            Answer::Proposed(Proposed::Applied {
+                index: 8,
+                outcome: Outcome(Ok(Applied::Done)),
+            }),
+            Answer::ReadIndex(ReadIndex::Index(8)),
+            Answer::Refused {
+                reason: "no".to_owned(),
+            },
+        ]
+    }
+
+    /// A new version of openraft can change these bytes. The golden file is a part of the protocol between nodes.
+    #[test]
+    fn messages_have_the_bytes_of_their_golden_file() {
+        let requests = requests().into_iter().map(|request| request.encode());
+        let messages = requests.chain(answers().map(|answer| answer.encode()));
+        let lines = messages.map(|bytes| const_hex::encode(bytes.unwrap()) + "\n");
+        let text = String::from_iter(lines);
+        assert!(
+            text == include_str!("../tests/golden/messages.hex"),
+            "\n{text}"
+        );
+    }
+
     proptest! {
         /// A later version or a faulty node may send any value with a valid checksum.
         #[test]
         fn damaged_messages_are_decoded_or_refused(
-            which in 0..4_usize,
+            which in 0..requests().len(),
             damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         ) {
             let bytes = requests()[which].encode().unwrap();

@@ -20,6 +20,8 @@ fn the_messages_between_nodes_are_those_of_their_protocol() {
         }
     }
     lines.sort();
+    let of_raft = xxh3_64(include_bytes!("../../../raft/tests/golden/messages.hex"));
+    lines.push(format!("messages.hex {of_raft:016x}\n"));
     let golden = format!("actors/runtime/proto/protocol-{PROTOCOL}.txt");
     assert!(
         std::fs::read_to_string(root().join(&golden)).is_ok_and(|text| text == lines.concat()),
