@@ -12,7 +12,7 @@ use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use super::change::{Changes, unavailable};
 
 impl Changes {
-    /// A number that is in force already does not pass the gate, so a script that repeats it prevents no rollback.
+    /// Repeating the number that is in force changes nothing, and succeeds also while nodes are down.
     pub(super) async fn store_replication(
         &self,
         author: &Author,

@@ -129,11 +129,8 @@ impl Origin {
     #[must_use]
     pub fn decode(record: &[u8]) -> Option<Self> {
         let (content, checksum) = record.split_last_chunk()?;
-        let mut reader = Wire::new(
-            content
-                .strip_prefix(&TAG)
-                .or(content.strip_prefix(&[TAG[0], migrate::VERSION]))?,
-        );
+        let first_version = content.strip_prefix(&[TAG[0], migrate::VERSION]);
+        let mut reader = Wire::new(first_version.or(content.strip_prefix(&TAG))?);
         if xxh3_64(content) != u64::from_le_bytes(*checksum) {
             return None;
         }
@@ -143,8 +140,10 @@ impl Origin {
         let boot = reader.fitting_varint()?;
         let gaps = (0..reader.count(MIN_GAP_BYTES)?).map(|_| read_gap(&mut reader));
         let mut gaps: Vec<Gap> = gaps.collect::<Option<_>>()?;
-        for place in migrate::added_numbers(&mut reader)? {
-            gaps.get_mut(usize::try_from(place).ok()?)?.cause = GapCause::Unread;
+        if first_version.is_some() {
+            for place in migrate::added_numbers(&mut reader)? {
+                gaps.get_mut(usize::try_from(place).ok()?)?.cause = GapCause::Unread;
+            }
         }
         Some(Self {
             node,

@@ -35,7 +35,7 @@ impl fmt::Display for StartPhase {
                 "the node is starting: it waits for the leader to send the cluster's settings"
             }
             Self::WaitingForMajority => {
-                "the node is starting: it waits for a majority of the voters to take its registration. Start the other nodes; if they run, this node's log says why it cannot reach them, such as another release or an expired certificate. If they are lost for good, stop this one and run `spandrel node recover`"
+                "the node is starting: it waits for a majority of the voters to take its registration. Start the other nodes; if they run, this node's log says why it cannot reach them, such as an expired certificate. If they run another release, stop all nodes, then start the new program on each. If they are lost for good, stop this one and run `spandrel node recover`"
             }
             Self::Replaying => "the node is starting: it replays its journal",
             Self::Adopting => "the node is starting: it lists the archives in the cold store",

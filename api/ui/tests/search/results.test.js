@@ -164,5 +164,5 @@ test("an empty result says so beside a doubt", () =>
       await route.fulfill({ json });
     });
     await page.goto("/?service=nobody");
-    await page.getByText(/No traces match.*runs 0\.2/).waitFor();
+    await page.getByText(/No traces match.*has not answered/).waitFor();
   }));

@@ -5,7 +5,7 @@ import { dayOf, timeOfDay, ZONE } from "./format.js";
 const STORE_UNCHECKED =
   "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
 const MAY_LACK_DROPS =
-  "A trace may lack spans that were dropped before a late one kept it, because a node has not answered or runs 0.2.";
+  "A trace may lack spans that were dropped before a late one kept it, because a node has not answered.";
 const DROPS_HAVE_EXPIRED =
   "dropped traces of this time are older than the recovery window, and are no longer known";
 
