@@ -187,14 +187,7 @@ fn split_traces(
         others.retain(|other| {
             other.bucket != write.bucket || !own().any(|own| own.fragment == other.fragment)
         });
-        let mut split = Split {
-            key,
-            own: Vec::new(),
-            others,
-            is_compared: false,
-            is_divided: false,
-            follows_other_hour: false,
-        };
+        let mut split = Split::of_stored(key, others);
         split.is_compared =
             compared.is_some_and(|it| it.still_holds(shared, &write.tenant, &split));
         let may_lack_earlier = has_earlier || (may_be_divided && has_unknown_archives);

@@ -51,6 +51,18 @@ pub(super) struct Merged {
 }
 
 impl Split {
+    /// A trace that has only these stored fragments.
+    pub(super) fn of_stored(key: TraceKey, others: Vec<FragmentLocation>) -> Self {
+        Self {
+            key,
+            own: Vec::new(),
+            others,
+            is_compared: false,
+            is_divided: false,
+            follows_other_hour: false,
+        }
+    }
+
     /// Whether an archive has the trace in an hour in which the blocks do not.
     pub(super) fn has_moved_part(&self, shared: &Shared, tenant: &TenantId) -> bool {
         let found =

@@ -142,14 +142,7 @@ fn merge(
             key.1,
             shared.storage.blocks.fragments(&tenant, key.0, key.1),
         )?;
-        let mut split = Split {
-            key,
-            own: Vec::new(),
-            others,
-            is_compared: false,
-            is_divided: false,
-            follows_other_hour: false,
-        };
+        let mut split = Split::of_stored(key, others);
         // The block may have gone meanwhile.
         let is_here = split.others.iter().any(|other| other.bucket == bucket);
         split.is_divided = is_here && (is_elsewhere || split.has_moved_part(shared, &tenant));
