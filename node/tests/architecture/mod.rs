@@ -350,6 +350,28 @@ fn the_scripts_of_the_checks_name_existing_crates() {
     }
 }
 
+/// Without an entry there, the tests of one crate would build that dependency again with other features.
+#[test]
+fn the_crate_of_features_names_every_third_party_dependency() {
+    let (mut listed, mut used) = (BTreeSet::new(), BTreeSet::new());
+    for package in packages() {
+        let all = dependencies(&package).iter();
+        // Only the fuzz targets use libFuzzer, and they have no tests.
+        let foreign = all.filter(|one| one["path"].is_null() && one["name"] != "libfuzzer-sys");
+        let names = foreign.map(|one| (name_of(one), one["kind"] == "build"));
+        if name_of(&package) == "spandrel-features" {
+            listed.extend(names);
+        } else {
+            used.extend(names);
+        }
+    }
+    let differences = Vec::from_iter(listed.symmetric_difference(&used));
+    assert!(
+        differences.is_empty(),
+        "node/features/Cargo.toml differs from the other crates in {differences:?} (name, is for a build script)"
+    );
+}
+
 #[test]
 fn crates_import_in_one_direction() {
     let imports = imports();
