@@ -17,7 +17,7 @@ use spandrel_model::ports::{Ingest, TraceLookup};
 use spandrel_model::search::TraceState;
 use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
-use spandrel_test_spans::{encoded, text, without_resource};
+use spandrel_test_spans::{encoded, noise, text, without_resource};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -75,14 +75,14 @@ fn request(seed: u64, now: UnixNanos) -> (Bytes, Option<TraceId>) {
     let traces: Vec<[u8; 16]> = (0..SPANS / 4).map(|_| random.random()).collect();
     let fails = random.random_ratio(1, 20);
     let spans = (0..4 * traces.len()).map(|number| {
-        let noise: [u128; 40] = random.random();
+        let note = noise(random.random(), 1_360) + &"-".repeat(2_160);
         Span {
             trace_id: traces[number / 4].to_vec(),
             span_id: random.random::<[u8; 8]>().to_vec(),
             name: "GET /".to_owned(),
             start_time_unix_nano: now.0,
             end_time_unix_nano: now.0 + 1,
-            attributes: vec![text("note", format!("{:-<3520}", format!("{noise:x?}")))],
+            attributes: vec![text("note", note)],
             status: (fails && number == 0).then(|| Status {
                 code: 2,
                 ..Status::default()

@@ -8,6 +8,7 @@ use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Clock;
+use spandrel_test_spans::noise;
 
 use super::{primary_of, request, send};
 use crate::counts::{statistics, sums};
@@ -155,14 +156,9 @@ pub(super) async fn with_unknown_drops(cluster: &Cluster) -> ([TestNode; 3], Vec
     let first = first_with(cluster, false, CREDIT_BYTES).await;
     // A joining node gets the verdicts of as much journal as the first one has credit.
     while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
-        let mut state = cluster.clock.now().0;
-        let mut letter = || {
-            char::from(
-                b'0' + u8::try_from(spandrel_model::splitmix::next(&mut state) % 64).unwrap(),
-            )
-        };
+        let now = cluster.clock.now().0;
         let filler = (1..=64).map(|id| Sent {
-            note: String::from_iter((0..8_000).map(|_| letter())).leak(),
+            note: noise(now + u64::from(id), 12_000).leak(),
             ..span(id, 1, 0)
         });
         first

@@ -6,6 +6,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Valu
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use prost::Message;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::secret::has_secret;
 
@@ -26,6 +27,15 @@ pub fn text(key: &str, value: impl Into<String>) -> KeyValue {
 /// An integer attribute.
 pub fn int(key: &str, value: u64) -> KeyValue {
     pair(key, Value::IntValue(value.cast_signed()))
+}
+
+/// Hexadecimal digits that the seed determines. They compress to half their size.
+pub fn noise(seed: u64, digits: usize) -> String {
+    let words =
+        (0..digits.div_ceil(16) as u64).map(|at| xxh3_64_with_seed(&at.to_le_bytes(), seed));
+    let mut text = const_hex::encode(Vec::from_iter(words.flat_map(u64::to_le_bytes)));
+    text.truncate(digits);
+    text
 }
 
 /// Spans without a resource and without a scope.
