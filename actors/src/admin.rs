@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use futures_util::future::join_all;
 use spandrel_cluster::withdrawal::is_last_holder;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::ports::{Admin, NodeStatus};
 use spandrel_model::settings::{Kind, StoredSettings, Update};
@@ -71,165 +71,186 @@ impl AdminPort {
     }
 }
 
-#[async_trait]
 impl Admin for AdminPort {
-    async fn status(&self) -> NodeStatus {
-        let (shared, state) = (&self.shared, self.member.settings.state());
-        let settings = shared.settings.load();
-        let set = settings.current().set();
-        let blocks = shared.storage.blocks.buckets().unwrap_or_default();
-        let hangs = shared
-            .pressure
-            .disk_hang
-            .hangs()
-            .then(|| DISK_HANGS.to_owned());
-        let not_ready = hangs.or_else(|| self.member.not_ready());
-        let lost_for_good = shared.copy_progress.lost_for_good.load(Ordering::Relaxed);
-        let in_repair = (shared.storage.blocks.lost().len() as u64).saturating_sub(lost_for_good);
-        NodeStatus {
-            node: shared.node,
-            cluster: format!("{:016x}", state.cluster_id),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            ready: not_ready.is_none(),
-            not_ready_because: not_ready.unwrap_or_default(),
-            shards: state.shards,
-            pressure: shared.pressure.shown(),
-            credit_capacity_bytes: shared.pool.capacity(),
-            credit_used_bytes: shared.pool.used(),
-            open_traces: Gauges::total(&shared.gauges.open_traces),
-            uncompared_buckets: shared.copy_progress.uncompared.load(Ordering::Relaxed) + in_repair,
-            differing_buckets: shared.copy_progress.differing.load(Ordering::Relaxed)
-                + lost_for_good,
-            unpaged_traces: Gauges::total(&shared.gauges.unpaged_traces),
-            journal_bytes: shared.storage.journal.bytes_on_disk(),
-            block_bytes: blocks.iter().map(|block| block.bytes).sum(),
-            index_bytes: shared.storage.index_bytes(),
-            journal_since: shared.storage.journal.covered_since(),
-            index_watermark: self.query.index_watermark(),
-            policy_version: set.version(),
-            policies: set.describe(),
-            retention_seconds: state.retention_seconds,
-            expiry_paused_because: self.clock.pause(),
-            paging_fails_because: (shared.gauges.paging_failure.lock().as_ref()).map(|failure| {
-                format!(
-                    "{} kept traces stay in the journal: {}",
-                    failure.traces, failure.reason
-                )
-            }),
-            oldest_release: crate::identity::OLDEST_RELEASE.to_owned(),
-            bounds: shared.bounds.current(),
-        }
+    fn status(&self) -> BoxFuture<'_, NodeStatus> {
+        Box::pin(async move {
+            let (shared, state) = (&self.shared, self.member.settings.state());
+            let settings = shared.settings.load();
+            let set = settings.current().set();
+            let blocks = shared.storage.blocks.buckets().unwrap_or_default();
+            let hangs = shared
+                .pressure
+                .disk_hang
+                .hangs()
+                .then(|| DISK_HANGS.to_owned());
+            let not_ready = hangs.or_else(|| self.member.not_ready());
+            let lost_for_good = shared.copy_progress.lost_for_good.load(Ordering::Relaxed);
+            let in_repair =
+                (shared.storage.blocks.lost().len() as u64).saturating_sub(lost_for_good);
+            NodeStatus {
+                node: shared.node,
+                cluster: format!("{:016x}", state.cluster_id),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                ready: not_ready.is_none(),
+                not_ready_because: not_ready.unwrap_or_default(),
+                shards: state.shards,
+                pressure: shared.pressure.shown(),
+                credit_capacity_bytes: shared.pool.capacity(),
+                credit_used_bytes: shared.pool.used(),
+                open_traces: Gauges::total(&shared.gauges.open_traces),
+                uncompared_buckets: shared.copy_progress.uncompared.load(Ordering::Relaxed)
+                    + in_repair,
+                differing_buckets: shared.copy_progress.differing.load(Ordering::Relaxed)
+                    + lost_for_good,
+                unpaged_traces: Gauges::total(&shared.gauges.unpaged_traces),
+                journal_bytes: shared.storage.journal.bytes_on_disk(),
+                block_bytes: blocks.iter().map(|block| block.bytes).sum(),
+                index_bytes: shared.storage.index_bytes(),
+                journal_since: shared.storage.journal.covered_since(),
+                index_watermark: self.query.index_watermark(),
+                policy_version: set.version(),
+                policies: set.describe(),
+                retention_seconds: state.retention_seconds,
+                expiry_paused_because: self.clock.pause(),
+                paging_fails_because: (shared.gauges.paging_failure.lock().as_ref()).map(
+                    |failure| {
+                        format!(
+                            "{} kept traces stay in the journal: {}",
+                            failure.traces, failure.reason
+                        )
+                    },
+                ),
+                oldest_release: crate::identity::OLDEST_RELEASE.to_owned(),
+                bounds: shared.bounds.current(),
+            }
+        })
     }
 
     fn settings(&self) -> Arc<dyn StoredSettings> {
         self.member.settings.state()
     }
 
-    async fn store(&self, author: &Author, update: Update) -> Result<(), PortError> {
-        let is_compiled = matches!(update.kind, Kind::POLICY | Kind::INDEXED_KEYS);
-        self.changes.store(author, update).await?;
-        if !is_compiled {
-            return Ok(());
-        }
-        // Before the answer, so that the author's next trace gets the new policy or keys, and the current tiers.
-        let state = self.member.settings.state();
-        self.shared.quotas.limits(&state);
-        let adopted = self.shared.settings.adopt(&state);
-        adopted.map_err(|error| PortError::internal(error.to_string()))
-    }
-
-    async fn create_tenant(&self, author: &Author, tenant: TenantId) -> Result<(), PortError> {
-        let created = self.changes.create_tenant(author, &tenant).await;
-        created.map_err(|error| match error.class {
-            ErrorClass::Invalid if error.code != "tenant_deleted" => {
-                let limit = PortError::new(error.class, "too_many_tenants", error.message);
-                limit.with_tenant(&tenant)
+    fn store<'a>(&'a self, author: &'a Author, update: Update) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let is_compiled = matches!(update.kind, Kind::POLICY | Kind::INDEXED_KEYS);
+            self.changes.store(author, update).await?;
+            if !is_compiled {
+                return Ok(());
             }
-            _ => error,
+            // Before the answer, so that the author's next trace gets the new policy or keys, and the current tiers.
+            let state = self.member.settings.state();
+            self.shared.quotas.limits(&state);
+            let adopted = self.shared.settings.adopt(&state);
+            adopted.map_err(|error| PortError::internal(error.to_string()))
         })
     }
 
-    async fn cluster(&self) -> ClusterView {
-        if !self.is_leaving() {
-            return self.view().await;
-        }
-        // In this order, because a holder stops reporting a lost block only after the records have changed.
-        let doubtful = u32::try_from(self.pages.doubtful_copies().await).unwrap_or(u32::MAX);
-        let mut view = self.view().await;
-        if let Some(own) = view
-            .nodes
-            .iter_mut()
-            .find(|one| one.node == self.shared.node)
-        {
-            own.needed_copies = own.needed_copies.max(doubtful);
-        }
-        view
+    fn create_tenant<'a>(&'a self, author: &'a Author, tenant: TenantId) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let created = self.changes.create_tenant(author, &tenant).await;
+            created.map_err(|error| match error.class {
+                ErrorClass::Invalid if error.code != "tenant_deleted" => {
+                    let limit = PortError::new(error.class, "too_many_tenants", error.message);
+                    limit.with_tenant(&tenant)
+                }
+                _ => error,
+            })
+        })
     }
 
-    async fn leave_node(&self) -> Result<(), PortError> {
-        let was_leaving = self.is_leaving();
-        self.member.leave().await?;
-        if was_leaving {
-            return Ok(());
-        }
-        // The others check their copies while this node can still replace them.
-        self.repair().await
-    }
-
-    async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
-        let now = Bucket::containing(self.shared.env.now(), self.shared.storage.bucket_nanos);
-        self.member.remove(node, accepts_loss, now).await?;
-        let state = self.member.settings.state();
-        let mut lost = Vec::from_iter(state.holders.keys().copied());
-        lost.retain(|bucket| is_last_holder(&state, node, *bucket));
-        // The node is gone either way, and answers name its hours as missing.
-        if let Err(error) = self.cold.fall_back_on_archives(&lost).await {
-            tracing::warn!(%error, "queries read the archives of the removed node's hours only after `spandrel cold move`");
-        }
-        Ok(())
-    }
-
-    async fn repair(&self) -> Result<(), PortError> {
-        self.pages.repair().await.map_err(unavailable)
-    }
-
-    async fn give_up_lost_blocks(&self, author: &Author) -> Result<(), PortError> {
-        let state = self
-            .member
-            .settings
-            .linearizable()
-            .await
-            .map_err(unavailable)?;
-        let mut lost = Vec::from_iter(self.shared.storage.blocks.lost().into_keys());
-        lost.retain(|bucket| is_last_holder(&state, self.shared.node, *bucket));
-        // First, because answers call themselves complete afterwards.
-        self.cold.fall_back_on_archives(&lost).await?;
-        let (by, address) = (&author.token, &author.address);
-        tracing::info!(by, address, ?lost, "giving up lost blocks on request");
-        self.pages.accept_loss(lost).await.map_err(unavailable)
-    }
-
-    async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {
-        self.member.create_join_token(&self.shared.env).await
-    }
-
-    async fn resume_expiry(&self, author: &Author, accepts_loss: bool) -> Result<(), PortError> {
-        self.clock.resume(accepts_loss).await?;
-        tracing::info!(
-            by = author.token,
-            address = author.address,
-            "the clock was confirmed"
-        );
-        Ok(())
-    }
-
-    async fn flush(&self) -> Result<(), PortError> {
-        self.pages.flush().await.map_err(|error| match error {
-            FlushError::Stopping => unavailable(error),
-            FlushError::Failed(error) => {
-                PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS)
+    fn cluster(&self) -> BoxFuture<'_, ClusterView> {
+        Box::pin(async move {
+            if !self.is_leaving() {
+                return self.view().await;
             }
-        })?;
-        self.counts.flush(&self.query.shards).await
+            // In this order, because a holder stops reporting a lost block only after the records have changed.
+            let doubtful = u32::try_from(self.pages.doubtful_copies().await).unwrap_or(u32::MAX);
+            let mut view = self.view().await;
+            if let Some(own) = view
+                .nodes
+                .iter_mut()
+                .find(|one| one.node == self.shared.node)
+            {
+                own.needed_copies = own.needed_copies.max(doubtful);
+            }
+            view
+        })
+    }
+
+    fn leave_node(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move {
+            let was_leaving = self.is_leaving();
+            self.member.leave().await?;
+            if was_leaving {
+                return Ok(());
+            }
+            // The others check their copies while this node can still replace them.
+            self.repair().await
+        })
+    }
+
+    fn remove_node(&self, node: NodeId, accepts_loss: bool) -> PortFuture<'_, ()> {
+        Box::pin(async move {
+            let now = Bucket::containing(self.shared.env.now(), self.shared.storage.bucket_nanos);
+            self.member.remove(node, accepts_loss, now).await?;
+            let state = self.member.settings.state();
+            let mut lost = Vec::from_iter(state.holders.keys().copied());
+            lost.retain(|bucket| is_last_holder(&state, node, *bucket));
+            // The node is gone either way, and answers name its hours as missing.
+            if let Err(error) = self.cold.fall_back_on_archives(&lost).await {
+                tracing::warn!(%error, "queries read the archives of the removed node's hours only after `spandrel cold move`");
+            }
+            Ok(())
+        })
+    }
+
+    fn repair(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move { self.pages.repair().await.map_err(unavailable) })
+    }
+
+    fn give_up_lost_blocks<'a>(&'a self, author: &'a Author) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let state = self
+                .member
+                .settings
+                .linearizable()
+                .await
+                .map_err(unavailable)?;
+            let mut lost = Vec::from_iter(self.shared.storage.blocks.lost().into_keys());
+            lost.retain(|bucket| is_last_holder(&state, self.shared.node, *bucket));
+            // First, because answers call themselves complete afterwards.
+            self.cold.fall_back_on_archives(&lost).await?;
+            let (by, address) = (&author.token, &author.address);
+            tracing::info!(by, address, ?lost, "giving up lost blocks on request");
+            self.pages.accept_loss(lost).await.map_err(unavailable)
+        })
+    }
+
+    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken> {
+        Box::pin(async move { self.member.create_join_token(&self.shared.env).await })
+    }
+
+    fn resume_expiry<'a>(&'a self, author: &'a Author, accepts_loss: bool) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            self.clock.resume(accepts_loss).await?;
+            tracing::info!(
+                by = author.token,
+                address = author.address,
+                "the clock was confirmed"
+            );
+            Ok(())
+        })
+    }
+
+    fn flush(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move {
+            self.pages.flush().await.map_err(|error| match error {
+                FlushError::Stopping => unavailable(error),
+                FlushError::Failed(error) => {
+                    PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS)
+                }
+            })?;
+            self.counts.flush(&self.query.shards).await
+        })
     }
 }

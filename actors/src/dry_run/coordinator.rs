@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_LOST_OPERATIONS;
 use spandrel_model::policy::dry_run::{DryRunAnswer, DryRunRequest, DryRuns, LostOperation};
@@ -22,21 +22,22 @@ use crate::limits::{
 /// The port for dry runs of a node.
 pub(crate) struct DryRunPort(pub(crate) Peers);
 
-#[async_trait]
 impl DryRuns for DryRunPort {
-    async fn run(
-        &self,
+    fn run<'a>(
+        &'a self,
         request: DryRunRequest,
-        progress: &(dyn Fn(f64) + Send + Sync),
-    ) -> Result<DryRunAnswer, PortError> {
-        let limit = Duration::from_millis(DRY_RUN_TIMEOUT_MS);
-        let answer = tokio::time::timeout(limit, run(&self.0, request, progress)).await;
-        answer.unwrap_or_else(|_| {
+        progress: &'a (dyn Fn(f64) + Send + Sync),
+    ) -> PortFuture<'a, DryRunAnswer> {
+        Box::pin(async move {
+            let limit = Duration::from_millis(DRY_RUN_TIMEOUT_MS);
+            let answer = tokio::time::timeout(limit, run(&self.0, request, progress)).await;
+            answer.unwrap_or_else(|_| {
             let message = format!(
                 "the dry run has not ended within {} s: ask for a shorter period, or try again when the cluster is less busy",
                 limit.as_secs()
             );
             Err(PortError::new(ErrorClass::Timeout, "timeout", message))
+        })
         })
     }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use metrics::counter;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, Kind, Stored, StoredSettings, Update};
 use spandrel_model::tenancy::{
@@ -159,61 +159,65 @@ pub(super) fn compile(state: &ClusterState) -> AccessRules {
     AccessRules::new(AccessMode::in_force(state).unwrap_or_default(), tokens)
 }
 
-#[async_trait]
 impl Access for AccessPort {
-    async fn authorize(&self, right: Right, caller: Caller<'_>) -> Result<Permit, PortError> {
-        if right == Right::Public {
-            return Ok(permit(&caller, None));
-        }
-        if let Some(permit) = self.permit_sampler(right, &caller) {
-            counter!("spandrel_requests_without_token_total").increment(1);
-            return Ok(permit);
-        }
-        let now = self.changes.env.now();
-        // Other text may be the password for a proxy.
-        let own = caller.token.filter(|token| is_token(token));
-        let hash = own.map(digest);
-        let hash = hash.as_deref();
-        if hash == Some(&self.local_token) {
-            let mut permit = permit(&caller, None);
-            permit.author.token = "local.token".to_owned();
-            return Ok(permit);
-        }
-        let decide = || self.decide(right, &caller, hash, now);
-        let mut decided = decide();
-        if decided == Err(Refusal::UnknownToken) {
-            // This node may not have heard of a new token yet.
-            let is_fresh = self.contact.is_fresh().await;
-            decided = decide();
-            if decided == Err(Refusal::UnknownToken) && !is_fresh {
-                let message = "the token is not known here, and this node cannot reach the cluster";
-                return Err(PortError::unavailable(
-                    "settings",
-                    message,
-                    PRESSURE_RETRY_MS,
-                ));
+    fn authorize<'a>(&'a self, right: Right, caller: Caller<'a>) -> PortFuture<'a, Permit> {
+        Box::pin(async move {
+            if right == Right::Public {
+                return Ok(permit(&caller, None));
             }
-        }
-        let token = decided.map_err(|refusal| {
-            if !matches!(refusal, Refusal::Role(_)) {
+            if let Some(permit) = self.permit_sampler(right, &caller) {
+                counter!("spandrel_requests_without_token_total").increment(1);
+                return Ok(permit);
+            }
+            let now = self.changes.env.now();
+            // Other text may be the password for a proxy.
+            let own = caller.token.filter(|token| is_token(token));
+            let hash = own.map(digest);
+            let hash = hash.as_deref();
+            if hash == Some(&self.local_token) {
+                let mut permit = permit(&caller, None);
+                permit.author.token = "local.token".to_owned();
+                return Ok(permit);
+            }
+            let decide = || self.decide(right, &caller, hash, now);
+            let mut decided = decide();
+            if decided == Err(Refusal::UnknownToken) {
+                // This node may not have heard of a new token yet.
+                let is_fresh = self.contact.is_fresh().await;
+                decided = decide();
+                if decided == Err(Refusal::UnknownToken) && !is_fresh {
+                    let message =
+                        "the token is not known here, and this node cannot reach the cluster";
+                    return Err(PortError::unavailable(
+                        "settings",
+                        message,
+                        PRESSURE_RETRY_MS,
+                    ));
+                }
+            }
+            let token = decided.map_err(|refusal| {
+                if !matches!(refusal, Refusal::Role(_)) {
+                    self.callers.note_stranger(right, &caller, now);
+                }
+                match refusal {
+                    Refusal::NoToken if caller.token.is_some() => {
+                        refuse(&Refusal::UnknownToken, right)
+                    }
+                    refusal => refuse(&refusal, right),
+                }
+            })?;
+            let Some(token) = token else {
+                counter!("spandrel_requests_without_token_total").increment(1);
                 self.callers.note_stranger(right, &caller, now);
+                return Ok(permit(&caller, None));
+            };
+            self.callers.note_token(&token.id, now);
+            let permit = permit(&caller, Some(&token.token));
+            if let Some(named) = caller.tenant {
+                self.authorize_tenant(&permit, named)?;
             }
-            match refusal {
-                Refusal::NoToken if caller.token.is_some() => refuse(&Refusal::UnknownToken, right),
-                refusal => refuse(&refusal, right),
-            }
-        })?;
-        let Some(token) = token else {
-            counter!("spandrel_requests_without_token_total").increment(1);
-            self.callers.note_stranger(right, &caller, now);
-            return Ok(permit(&caller, None));
-        };
-        self.callers.note_token(&token.id, now);
-        let permit = permit(&caller, Some(&token.token));
-        if let Some(named) = caller.tenant {
-            self.authorize_tenant(&permit, named)?;
-        }
-        Ok(permit)
+            Ok(permit)
+        })
     }
 
     fn authorize_tenant(&self, permit: &Permit, named: &str) -> Result<(), PortError> {
@@ -254,144 +258,155 @@ impl Access for AccessPort {
         self.rules().mode()
     }
 
-    async fn access(&self) -> AccessView {
-        let (callers, silent) = self.callers().await;
-        // The same sender may have asked several nodes.
-        let mut requests: BTreeMap<_, (u64, u64)> = BTreeMap::new();
-        for one in callers.into_iter().flat_map(|callers| callers.strangers) {
-            let key = (one.address, one.agent, one.activity, one.tenant);
-            let (last_seen, sum) = requests.entry(key).or_default();
-            *last_seen = (*last_seen).max(one.last_seen);
-            *sum += one.requests;
-        }
-        let strangers = requests.into_iter();
-        let strangers = strangers.map(|(key, (last_seen, requests))| StrangerView {
-            address: key.0,
-            agent: key.1,
-            activity: key.2,
-            tenant: key.3,
-            last_seen: UnixNanos(last_seen),
-            requests,
-        });
-        let mut strangers: Vec<StrangerView> = strangers.collect();
-        strangers.sort_by_key(|stranger| Reverse(stranger.last_seen));
-        AccessView {
-            mode: self.mode(),
-            strangers,
-            silent,
-        }
+    fn access(&self) -> BoxFuture<'_, AccessView> {
+        Box::pin(async move {
+            let (callers, silent) = self.callers().await;
+            // The same sender may have asked several nodes.
+            let mut requests: BTreeMap<_, (u64, u64)> = BTreeMap::new();
+            for one in callers.into_iter().flat_map(|callers| callers.strangers) {
+                let key = (one.address, one.agent, one.activity, one.tenant);
+                let (last_seen, sum) = requests.entry(key).or_default();
+                *last_seen = (*last_seen).max(one.last_seen);
+                *sum += one.requests;
+            }
+            let strangers = requests.into_iter();
+            let strangers = strangers.map(|(key, (last_seen, requests))| StrangerView {
+                address: key.0,
+                agent: key.1,
+                activity: key.2,
+                tenant: key.3,
+                last_seen: UnixNanos(last_seen),
+                requests,
+            });
+            let mut strangers: Vec<StrangerView> = strangers.collect();
+            strangers.sort_by_key(|stranger| Reverse(stranger.last_seen));
+            AccessView {
+                mode: self.mode(),
+                strangers,
+                silent,
+            }
+        })
     }
 
-    async fn tokens(&self) -> Vec<TokenView> {
-        let mut last_used: HashMap<String, u64> = HashMap::new();
-        for used in self.callers().await.0.into_iter().flat_map(|c| c.tokens) {
-            let last = last_used.entry(used.id).or_default();
-            *last = (*last).max(used.last_used);
-        }
-        let rules = self.rules();
-        let by_name = rules.tokens().map(|known| {
-            let token = &known.token;
-            let view = TokenView {
-                id: known.id.clone(),
-                name: token.name.clone(),
-                role: token.role,
-                tenant: token.tenant.clone(),
-                created: token.created,
-                expires: token.expires,
-                last_used: last_used.get(&known.id).copied().map(UnixNanos),
-            };
-            ((token.name.clone(), known.id.clone()), view)
-        });
-        let by_name: BTreeMap<_, _> = by_name.collect();
-        by_name.into_values().collect()
+    fn tokens(&self) -> BoxFuture<'_, Vec<TokenView>> {
+        Box::pin(async move {
+            let mut last_used: HashMap<String, u64> = HashMap::new();
+            for used in self.callers().await.0.into_iter().flat_map(|c| c.tokens) {
+                let last = last_used.entry(used.id).or_default();
+                *last = (*last).max(used.last_used);
+            }
+            let rules = self.rules();
+            let by_name = rules.tokens().map(|known| {
+                let token = &known.token;
+                let view = TokenView {
+                    id: known.id.clone(),
+                    name: token.name.clone(),
+                    role: token.role,
+                    tenant: token.tenant.clone(),
+                    created: token.created,
+                    expires: token.expires,
+                    last_used: last_used.get(&known.id).copied().map(UnixNanos),
+                };
+                ((token.name.clone(), known.id.clone()), view)
+            });
+            let by_name: BTreeMap<_, _> = by_name.collect();
+            by_name.into_values().collect()
+        })
     }
 
-    async fn create_token(
-        &self,
-        author: &Author,
+    fn create_token<'a>(
+        &'a self,
+        author: &'a Author,
         request: NewTokenRequest,
-    ) -> Result<NewToken, PortError> {
-        let name = request.name.trim();
-        if name.is_empty() || name.chars().count() > MAX_TOKEN_NAME_CHARS {
-            let message = format!("the name must have 1 to {MAX_TOKEN_NAME_CHARS} characters");
-            return Err(PortError::invalid("name", message));
-        }
-        if request.lifetime == Some(Duration::ZERO) {
-            let message = "the token would have expired already: give a period above zero, or none for a token that never expires";
-            return Err(PortError::invalid("expiresIn", message));
-        }
-        if request.role == Role::Admin && request.tenant.is_some() {
-            let message = "an admin token is for all tenants: leave the tenant out";
-            return Err(PortError::invalid("tenant", message));
-        }
-        let state = self.changes.member.settings.state();
-        if let Some(tenant) = &request.tenant {
-            let known = state.check_tenant(tenant);
-            known.map_err(|unknown| PortError::invalid("tenant", unknown.message))?;
-        }
-        if self.rules().tokens().count() >= MAX_ACCESS_TOKENS {
-            let message = format!("there are {MAX_ACCESS_TOKENS} tokens already: revoke some");
-            return Err(PortError::new(
-                ErrorClass::Invalid,
-                "too_many_tokens",
-                message,
-            ));
-        }
-        let env = &self.changes.env;
-        let secret = new_token(request.role, (env.secret)());
-        let id = const_hex::encode(&env.random_number().to_le_bytes()[..5]);
-        let created = env.now();
-        let nanos = |lifetime: Duration| u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX);
-        let token = AccessToken {
-            name: name.to_owned(),
-            role: request.role,
-            tenant: request.tenant,
-            sha256: digest(&secret),
-            created,
-            expires: request
-                .lifetime
-                .map(|lifetime| created.plus(nanos(lifetime))),
-        };
-        let mut update = Update::named(&*state, &id, Some(&token))?;
-        update.difference.setting = format!("token {name} ({id})");
-        // An id that is taken must not replace the other token.
-        update.replaced = Stored::default();
-        self.changes.store(author, update).await?;
-        Ok(NewToken { id, secret })
+    ) -> PortFuture<'a, NewToken> {
+        Box::pin(async move {
+            let name = request.name.trim();
+            if name.is_empty() || name.chars().count() > MAX_TOKEN_NAME_CHARS {
+                let message = format!("the name must have 1 to {MAX_TOKEN_NAME_CHARS} characters");
+                return Err(PortError::invalid("name", message));
+            }
+            if request.lifetime == Some(Duration::ZERO) {
+                let message = "the token would have expired already: give a period above zero, or none for a token that never expires";
+                return Err(PortError::invalid("expiresIn", message));
+            }
+            if request.role == Role::Admin && request.tenant.is_some() {
+                let message = "an admin token is for all tenants: leave the tenant out";
+                return Err(PortError::invalid("tenant", message));
+            }
+            let state = self.changes.member.settings.state();
+            if let Some(tenant) = &request.tenant {
+                let known = state.check_tenant(tenant);
+                known.map_err(|unknown| PortError::invalid("tenant", unknown.message))?;
+            }
+            if self.rules().tokens().count() >= MAX_ACCESS_TOKENS {
+                let message = format!("there are {MAX_ACCESS_TOKENS} tokens already: revoke some");
+                return Err(PortError::new(
+                    ErrorClass::Invalid,
+                    "too_many_tokens",
+                    message,
+                ));
+            }
+            let env = &self.changes.env;
+            let secret = new_token(request.role, (env.secret)());
+            let id = const_hex::encode(&env.random_number().to_le_bytes()[..5]);
+            let created = env.now();
+            let nanos = |lifetime: Duration| u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX);
+            let token = AccessToken {
+                name: name.to_owned(),
+                role: request.role,
+                tenant: request.tenant,
+                sha256: digest(&secret),
+                created,
+                expires: request
+                    .lifetime
+                    .map(|lifetime| created.plus(nanos(lifetime))),
+            };
+            let mut update = Update::named(&*state, &id, Some(&token))?;
+            update.difference.setting = format!("token {name} ({id})");
+            // An id that is taken must not replace the other token.
+            update.replaced = Stored::default();
+            self.changes.store(author, update).await?;
+            Ok(NewToken { id, secret })
+        })
     }
 
-    async fn revoke_token(&self, author: &Author, id: &str) -> Result<(), PortError> {
-        let state = self.changes.member.settings.state();
-        if state.stored(Kind::TOKEN, id).is_none() {
-            let message = format!("there is no token `{id}`: `spandrel token list` shows the ids");
-            return Err(PortError::new(ErrorClass::NotFound, "no_token", message));
-        }
-        let token = AccessToken::named(&*state, id);
-        let name = token.as_ref().map_or("", |token| token.name.as_str());
-        let mut update = Update::named::<AccessToken>(&*state, id, None)?;
-        update.difference.setting = format!("token {name} ({id})");
-        // The text of a token that cannot be read has its hash, which stays out of the record.
-        update.difference.before = token
-            .as_ref()
-            .map(AccessToken::describe)
-            .unwrap_or_default();
-        self.changes.store(author, update).await?;
-        self.callers.forget_token(id);
-        Ok(())
+    fn revoke_token<'a>(&'a self, author: &'a Author, id: &'a str) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let state = self.changes.member.settings.state();
+            if state.stored(Kind::TOKEN, id).is_none() {
+                let message =
+                    format!("there is no token `{id}`: `spandrel token list` shows the ids");
+                return Err(PortError::new(ErrorClass::NotFound, "no_token", message));
+            }
+            let token = AccessToken::named(&*state, id);
+            let name = token.as_ref().map_or("", |token| token.name.as_str());
+            let mut update = Update::named::<AccessToken>(&*state, id, None)?;
+            update.difference.setting = format!("token {name} ({id})");
+            // The text of a token that cannot be read has its hash, which stays out of the record.
+            update.difference.before = token
+                .as_ref()
+                .map(AccessToken::describe)
+                .unwrap_or_default();
+            self.changes.store(author, update).await?;
+            self.callers.forget_token(id);
+            Ok(())
+        })
     }
 
-    async fn audit(&self, since: UnixNanos) -> Vec<AuditView> {
-        let tenancy = self.tenancy();
-        let notes = tenancy.audit.iter().rev().filter(|note| note.at >= since);
-        let views = notes.map(|note| AuditView {
-            at: note.at,
-            by: note.by.clone(),
-            address: note.address.clone(),
-            setting: note.setting.clone(),
-            before: note.before.clone(),
-            after: note.after.clone(),
-        });
-        views.collect()
+    fn audit(&self, since: UnixNanos) -> BoxFuture<'_, Vec<AuditView>> {
+        Box::pin(async move {
+            let tenancy = self.tenancy();
+            let notes = tenancy.audit.iter().rev().filter(|note| note.at >= since);
+            let views = notes.map(|note| AuditView {
+                at: note.at,
+                by: note.by.clone(),
+                address: note.address.clone(),
+                setting: note.setting.clone(),
+                before: note.before.clone(),
+                after: note.after.clone(),
+            });
+            views.collect()
+        })
     }
 }
 

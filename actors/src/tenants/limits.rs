@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use spandrel_model::cold::Cold;
 use spandrel_model::error::PortError;
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::TraceId;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
@@ -204,145 +204,154 @@ fn check_tier(own: &OwnLimits, state: &ClusterState, file: &LimitsFile) -> Resul
     Err(PortError::invalid("tier", message))
 }
 
-#[async_trait]
 impl Tenants for TenantsPort {
-    async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError> {
-        self.state().check_tenant(tenant)?;
-        let (used, silent, counted_since) = self.use_of(tenant).await;
-        let state = self.state();
-        let limits = self.shared.quotas.limits(&state);
-        let limits = limits.of(tenant);
-        let views = Limit::ALL.map(|limit| {
-            let (setting, origin) = limits.get(limit);
-            let now = match limit {
-                Limit::SpansPerSecond => Some(used.spans_per_second),
-                Limit::BytesPerSecond => Some(used.bytes_per_second),
-                Limit::IndexValues => Some(used.indexed_values as f64),
-                Limit::IndexKeys => Some(used.indexed_keys as f64),
-                Limit::StoredBytes => Some(used.stored_bytes as f64),
-                _ => None,
-            };
-            let refused = used.losses.iter();
-            let refused = refused.filter(
-                |loss| matches!(&loss.reason, LossReason::Limit(name) if name == limit.name()),
-            );
-            LimitView {
-                limit,
-                setting,
-                origin: origin.clone(),
-                refused: refuses_spans(limit).then(|| refused.map(|loss| loss.spans).sum()),
-                now,
-            }
-        });
-        let own = OwnLimits::named(&*state, tenant.as_str()).unwrap_or_default();
-        Ok(TenantView {
-            tenant: tenant.clone(),
-            tier: own.tier.unwrap_or_else(|| DEFAULT_TIER.to_owned()),
-            limits: views.into(),
-            losses: sum_losses(used.losses),
-            counted_since,
-            silent,
+    fn tenant<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, TenantView> {
+        Box::pin(async move {
+            self.state().check_tenant(tenant)?;
+            let (used, silent, counted_since) = self.use_of(tenant).await;
+            let state = self.state();
+            let limits = self.shared.quotas.limits(&state);
+            let limits = limits.of(tenant);
+            let views = Limit::ALL.map(|limit| {
+                let (setting, origin) = limits.get(limit);
+                let now = match limit {
+                    Limit::SpansPerSecond => Some(used.spans_per_second),
+                    Limit::BytesPerSecond => Some(used.bytes_per_second),
+                    Limit::IndexValues => Some(used.indexed_values as f64),
+                    Limit::IndexKeys => Some(used.indexed_keys as f64),
+                    Limit::StoredBytes => Some(used.stored_bytes as f64),
+                    _ => None,
+                };
+                let refused = used.losses.iter();
+                let refused = refused.filter(
+                    |loss| matches!(&loss.reason, LossReason::Limit(name) if name == limit.name()),
+                );
+                LimitView {
+                    limit,
+                    setting,
+                    origin: origin.clone(),
+                    refused: refuses_spans(limit).then(|| refused.map(|loss| loss.spans).sum()),
+                    now,
+                }
+            });
+            let own = OwnLimits::named(&*state, tenant.as_str()).unwrap_or_default();
+            Ok(TenantView {
+                tenant: tenant.clone(),
+                tier: own.tier.unwrap_or_else(|| DEFAULT_TIER.to_owned()),
+                limits: views.into(),
+                losses: sum_losses(used.losses),
+                counted_since,
+                silent,
+            })
         })
     }
 
-    async fn keys(&self, tenant: &TenantId) -> Result<KeysView, PortError> {
-        self.state().check_tenant(tenant)?;
-        Ok(keys::gather(&self.shared, &self.peers, tenant).await)
+    fn keys<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, KeysView> {
+        Box::pin(async move {
+            self.state().check_tenant(tenant)?;
+            Ok(keys::gather(&self.shared, &self.peers, tenant).await)
+        })
     }
 
-    async fn set_limits(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
-        set: &[(String, String)],
-        unset: &[String],
+    fn set_limits<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        set: &'a [(String, String)],
+        unset: &'a [String],
         consent: Consent,
-    ) -> Result<AppliedChange, PortError> {
-        let state = self.state();
-        state.check_tenant(tenant)?;
-        let mut own = OwnLimits::named(&*state, tenant.as_str()).unwrap_or_default();
-        for (name, value) in set {
-            let wrong = |message| PortError::invalid(name, message);
-            own.set(name, value).map_err(wrong)?;
-        }
-        for name in unset {
-            let wrong = |message| PortError::invalid(name, message);
-            own.unset(name).map_err(wrong)?;
-        }
-        let updates = [Update::named(&*state, tenant.as_str(), Some(&own))?];
-        let mut file = LimitsFile::default();
-        check_tier(&own, &state, &file)?;
-        file.tenants.insert(tenant.clone(), own);
-        let warnings = self.check_retentions(&state, &file, consent).await?;
-        if consent != Consent::DryRun {
-            self.store(author, &updates).await?;
-        }
-        Ok(AppliedChange {
-            differences: differences(&updates, &[]),
-            warnings,
+    ) -> PortFuture<'a, AppliedChange> {
+        Box::pin(async move {
+            let state = self.state();
+            state.check_tenant(tenant)?;
+            let mut own = OwnLimits::named(&*state, tenant.as_str()).unwrap_or_default();
+            for (name, value) in set {
+                let wrong = |message| PortError::invalid(name, message);
+                own.set(name, value).map_err(wrong)?;
+            }
+            for name in unset {
+                let wrong = |message| PortError::invalid(name, message);
+                own.unset(name).map_err(wrong)?;
+            }
+            let updates = [Update::named(&*state, tenant.as_str(), Some(&own))?];
+            let mut file = LimitsFile::default();
+            check_tier(&own, &state, &file)?;
+            file.tenants.insert(tenant.clone(), own);
+            let warnings = self.check_retentions(&state, &file, consent).await?;
+            if consent != Consent::DryRun {
+                self.store(author, &updates).await?;
+            }
+            Ok(AppliedChange {
+                differences: differences(&updates, &[]),
+                warnings,
+            })
         })
     }
 
-    async fn apply_limits(
-        &self,
-        author: &Author,
+    fn apply_limits<'a>(
+        &'a self,
+        author: &'a Author,
         file: LimitsFile,
         consent: Consent,
-    ) -> Result<AppliedChange, PortError> {
-        let (state, mut updates) = (self.state(), Vec::new());
-        for (name, own) in &file.tiers {
-            updates.push(Update::named(&*state, name, Some(&Tier(own.clone())))?);
-            check_tier(own, &state, &file)?;
-        }
-        for (tenant, own) in &file.tenants {
-            updates.push(Update::named(&*state, tenant.as_str(), Some(own))?);
-            check_tier(own, &state, &file)?;
-        }
-        let missing = missing(&state, &file)?;
-        for tenant in &missing {
-            check_free(&state, tenant, self.shared.env.now())?;
-        }
-        let applied = AppliedChange {
-            differences: differences(&updates, &missing),
-            warnings: self.check_retentions(&state, &file, consent).await?,
-        };
-        updates.retain(|update| !update.is_in_force);
-        if consent == Consent::DryRun {
-            return Ok(applied);
-        }
-        self.create(author, missing).await?;
-        for some in command_groups(&updates) {
-            self.store(author, some).await?;
-        }
-        Ok(applied)
+    ) -> PortFuture<'a, AppliedChange> {
+        Box::pin(async move {
+            let (state, mut updates) = (self.state(), Vec::new());
+            for (name, own) in &file.tiers {
+                updates.push(Update::named(&*state, name, Some(&Tier(own.clone())))?);
+                check_tier(own, &state, &file)?;
+            }
+            for (tenant, own) in &file.tenants {
+                updates.push(Update::named(&*state, tenant.as_str(), Some(own))?);
+                check_tier(own, &state, &file)?;
+            }
+            let missing = missing(&state, &file)?;
+            for tenant in &missing {
+                check_free(&state, tenant, self.shared.env.now())?;
+            }
+            let applied = AppliedChange {
+                differences: differences(&updates, &missing),
+                warnings: self.check_retentions(&state, &file, consent).await?,
+            };
+            updates.retain(|update| !update.is_in_force);
+            if consent == Consent::DryRun {
+                return Ok(applied);
+            }
+            self.create(author, missing).await?;
+            for some in command_groups(&updates) {
+                self.store(author, some).await?;
+            }
+            Ok(applied)
+        })
     }
 
-    async fn delete(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
+    fn delete<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
         accepts_loss: bool,
-    ) -> Result<(), PortError> {
-        self.delete_tenant(author, tenant, accepts_loss).await
+    ) -> PortFuture<'a, ()> {
+        Box::pin(self.delete_tenant(author, tenant, accepts_loss))
     }
 
-    async fn erase(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
-        traces: &[TraceId],
-    ) -> Result<(), PortError> {
-        self.changes
-            .erase(&self.shared, author, (tenant, traces))
-            .await
+    fn erase<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        traces: &'a [TraceId],
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            self.changes
+                .erase(&self.shared, author, (tenant, traces))
+                .await
+        })
     }
 
     fn erasure(&self) -> ErasureView {
         self.changes.erasure_view()
     }
 
-    async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError> {
-        self.view_deletion(tenant).await
+    fn deletion<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, DeletionView> {
+        Box::pin(self.view_deletion(tenant))
     }
 
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64> {
@@ -358,7 +367,7 @@ impl Tenants for TenantsPort {
         tenants.iter().find(is_stored).or_else(sender).cloned()
     }
 
-    async fn limits(&self) -> LimitsFile {
-        stored_limits(&self.state())
+    fn limits(&self) -> BoxFuture<'_, LimitsFile> {
+        Box::pin(async move { stored_limits(&self.state()) })
     }
 }

@@ -1,9 +1,8 @@
 //! Reads a trace with each span once: without the placeholders of rejected spans that have arrived after all.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use spandrel_model::batch::SpanKind;
-use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::otlp::{
     RawSpan, TracesDataWriter, may_have_placeholders, replaced_placeholders, visit_spans,
 };
@@ -45,32 +44,33 @@ impl DistinctReader {
     }
 }
 
-#[async_trait]
 impl TraceReader for DistinctReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        while let Some(stored) = &mut self.stored {
-            let piece = stored.next().await?;
-            if piece.is_none() {
-                self.stored = None;
-                if self.seen.rejected.is_empty() {
-                    break;
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            while let Some(stored) = &mut self.stored {
+                let piece = stored.next().await?;
+                if piece.is_none() {
+                    self.stored = None;
+                    if self.seen.rejected.is_empty() {
+                        break;
+                    }
+                }
+                let mut seen = std::mem::take(&mut self.seen);
+                let (seen, piece) = offloaded(move || {
+                    let piece = match piece {
+                        Some(piece) => seen.hold_placeholders(piece)?,
+                        None => seen.remaining_placeholders()?,
+                    };
+                    Ok((seen, piece))
+                })
+                .await?;
+                self.seen = seen;
+                if !piece.is_empty() {
+                    return Ok(Some(piece));
                 }
             }
-            let mut seen = std::mem::take(&mut self.seen);
-            let (seen, piece) = offloaded(move || {
-                let piece = match piece {
-                    Some(piece) => seen.hold_placeholders(piece)?,
-                    None => seen.remaining_placeholders()?,
-                };
-                Ok((seen, piece))
-            })
-            .await?;
-            self.seen = seen;
-            if !piece.is_empty() {
-                return Ok(Some(piece));
-            }
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 }
 
@@ -123,10 +123,9 @@ mod tests {
 
     struct Pieces(Vec<Bytes>);
 
-    #[async_trait]
     impl TraceReader for Pieces {
-        async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-            Ok(self.0.pop())
+        fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+            Box::pin(async move { Ok(self.0.pop()) })
         }
     }
 

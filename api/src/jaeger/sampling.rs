@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
@@ -141,7 +140,7 @@ async fn ask(
 
 struct Manager(Arc<Ports>);
 
-#[async_trait]
+#[tonic::async_trait]
 impl SamplingManager for Manager {
     async fn get_sampling_strategy(
         &self,

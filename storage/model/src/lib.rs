@@ -25,8 +25,8 @@ mod sampling;
 mod spans;
 
 pub use base::{
-    amount, credit, error, ids, limits, pem, routing, shard_set, splitmix, stop, text_file, varint,
-    yaml,
+    amount, credit, error, future, ids, limits, pem, routing, shard_set, splitmix, stop, text_file,
+    varint, yaml,
 };
 use base::{re2, tenant_limit};
 pub use control::{cluster, cold, edits, ports, settings, tenancy};

@@ -35,7 +35,7 @@ pub(crate) use self::admission::{Admitted, Weight};
 pub(crate) use self::gathering::{CellQuery, Counted};
 pub(crate) use self::holders::{Holders, Reply, Scattered};
 pub(crate) use self::peer::{
-    ClusterQuery, Peer, PeerError, WRONG_ANSWER, not_member, read_in_sync,
+    ClusterQuery, Peer, PeerError, PeerFuture, WRONG_ANSWER, not_member, read_in_sync,
 };
 pub(crate) use self::remote_reader::RemoteReader;
 

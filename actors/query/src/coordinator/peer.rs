@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use prost::Message;
 use spandrel_link::{LinkClass, LinkError, PeerService};
 use spandrel_model::error::PortError;
+use spandrel_model::future::BoxFuture;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -24,16 +24,18 @@ use crate::message::{Malformed, decode_refusal};
 use crate::store::{QueryPort, Reading, Share};
 
 /// A kind of query that other nodes answer too.
-#[async_trait]
 pub(crate) trait ClusterQuery: Reading + Send + Sized {
     /// Has another node read its share.
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError>;
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value>;
 
     /// The question for a holder that is asked after others have answered, if that can be a cheaper one.
     fn after(&self, _: &[Reply<Self::Value>]) -> Option<Self> {
         None
     }
 }
+
+/// The future of another node's part of an answer.
+pub(crate) type PeerFuture<'a, T> = BoxFuture<'a, Result<Part<T>, PeerError>>;
 
 /// Why a node gave no valid response.
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,9 @@
 //! Reads a trace from another node, piece by piece.
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use spandrel_link::LinkClass;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::TraceReader;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -31,33 +31,34 @@ pub(crate) struct RemoteReader {
     is_done: bool,
 }
 
-#[async_trait]
 impl TraceReader for RemoteReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        let mut piece = BytesMut::new();
-        while !self.is_done {
-            let chunk = match self.first.take() {
-                Some(first) => first,
-                None => self.pull().await?,
-            };
-            self.is_done = chunk.last;
-            if !chunk.goes_on && piece.is_empty() {
-                // Most pieces fit one message, and their bytes need not be copied.
-                if chunk.bytes.is_empty() {
-                    continue;
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let mut piece = BytesMut::new();
+            while !self.is_done {
+                let chunk = match self.first.take() {
+                    Some(first) => first,
+                    None => self.pull().await?,
+                };
+                self.is_done = chunk.last;
+                if !chunk.goes_on && piece.is_empty() {
+                    // Most pieces fit one message, and their bytes need not be copied.
+                    if chunk.bytes.is_empty() {
+                        continue;
+                    }
+                    return Ok(Some(chunk.bytes));
                 }
-                return Ok(Some(chunk.bytes));
+                if piece.len() + chunk.bytes.len() > MAX_PEER_PIECE_BYTES {
+                    let message = format!("node {} sent an endless piece", self.node.0);
+                    return Err(PortError::new(ErrorClass::Corrupt, "peer", message));
+                }
+                piece.extend_from_slice(&chunk.bytes);
+                if !chunk.goes_on {
+                    break;
+                }
             }
-            if piece.len() + chunk.bytes.len() > MAX_PEER_PIECE_BYTES {
-                let message = format!("node {} sent an endless piece", self.node.0);
-                return Err(PortError::new(ErrorClass::Corrupt, "peer", message));
-            }
-            piece.extend_from_slice(&chunk.bytes);
-            if !chunk.goes_on {
-                break;
-            }
-        }
-        Ok((!piece.is_empty()).then(|| piece.freeze()))
+            Ok((!piece.is_empty()).then(|| piece.freeze()))
+        })
     }
 }
 

@@ -216,25 +216,26 @@ impl Readers {
 
 #[cfg(test)]
 mod tests {
-    use async_trait::async_trait;
     use spandrel_model::credit::CreditPool;
+    use spandrel_model::future::PortFuture;
 
     use super::*;
 
     /// Returns its pieces, then its error if it has one.
     struct Pieces(Vec<Bytes>, Option<PortError>);
 
-    #[async_trait]
     impl TraceReader for Pieces {
-        async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-            match (self.0.pop(), self.1.take()) {
-                (Some(piece), error) => {
-                    self.1 = error;
-                    Ok(Some(piece))
+        fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+            Box::pin(async move {
+                match (self.0.pop(), self.1.take()) {
+                    (Some(piece), error) => {
+                        self.1 = error;
+                        Ok(Some(piece))
+                    }
+                    (None, Some(error)) => Err(error),
+                    (None, None) => Ok(None),
                 }
-                (None, Some(error)) => Err(error),
-                (None, None) => Ok(None),
-            }
+            })
         }
     }
 

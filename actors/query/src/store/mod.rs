@@ -32,10 +32,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use spandrel_model::credit::Credit;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::ColdReads;
 use spandrel_model::tenancy::Erasure;
@@ -74,14 +74,13 @@ pub use self::live::served::ServedTerms;
 pub use self::port::QueryPort;
 
 /// The work of one kind of query on a store.
-#[async_trait]
 pub(crate) trait Reading: Sync {
     type Value: Send;
 
     fn tenant(&self) -> &TenantId;
     fn range(&self) -> Times;
     /// Reads as far as the time allows. It is called again if data has moved under it.
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError>;
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value>;
 }
 
 /// The data that one holder is asked for.

@@ -1,12 +1,10 @@
 //! Read access to the traces of the whole cluster, as the shards need it.
 
-use async_trait::async_trait;
 use spandrel_assembler::{EarlierPart, MissedDrop};
-use spandrel_model::error::PortError;
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
 
-#[async_trait]
 pub trait StoredTraces: Send + Sync {
     /// Whether no other node holds any data.
     fn is_alone(&self) -> bool;
@@ -28,27 +26,27 @@ pub trait StoredTraces: Send + Sync {
     ///
     /// # Errors
     /// When no holder of some data can be reached. Data that a node cannot read is listed as missing in the result.
-    async fn fetch_stored(
-        &self,
-        tenant: &TenantId,
+    fn fetch_stored<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         trace_id: TraceId,
         before: Option<Lsn>,
-    ) -> Result<(TraceLookup, bool), PortError>;
+    ) -> PortFuture<'a, (TraceLookup, bool)>;
 
     /// Looks for each of these traces of a shard in the blocks of all holders, in the archives, and among the drops that
     /// this replica has missed.
-    async fn earlier_parts(
-        &self,
-        tenant: &TenantId,
+    fn earlier_parts<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         shard: ShardId,
-        traces: &[TraceId],
-    ) -> Vec<(EarlierPart, MissedDrop)>;
+        traces: &'a [TraceId],
+    ) -> BoxFuture<'a, Vec<(EarlierPart, MissedDrop)>>;
 
     /// Finds out whether any node has dropped kept traces in an earlier term. It fetches no trace.
-    async fn missed_drops(
-        &self,
-        tenant: &TenantId,
+    fn missed_drops<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         shard: ShardId,
-        traces: &[TraceId],
-    ) -> Vec<MissedDrop>;
+        traces: &'a [TraceId],
+    ) -> BoxFuture<'a, Vec<MissedDrop>>;
 }

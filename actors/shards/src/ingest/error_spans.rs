@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::batch::{SpanBatch, SpanHeader};
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::BoxFuture;
 use spandrel_model::ids::TenantId;
 use spandrel_model::ports::RefusedRequest;
 use spandrel_model::tenancy::Limit;
@@ -112,43 +112,55 @@ impl Refused {
     }
 }
 
-#[async_trait]
 impl RefusedRequest for Refused {
-    async fn credit(&mut self, more: u64, held: u64, patience: Duration) -> Option<Credit> {
-        let need = Need {
-            tenant: self.tenant.clone(),
-            purpose: if held == 0 {
-                Purpose::Admit
-            } else {
-                Purpose::Expand
-            },
-            bytes: more,
-            held,
-        };
-        let credit = credit_for(&self.port.shared.error_reserve.pool, need, patience).await?;
-        // Requests that went first may have used up what is read for the tenant.
-        if held == 0 && !self.may_read() {
-            return None;
-        }
-        self.read = Some((0, held + more));
-        Some(credit)
+    fn credit(
+        &mut self,
+        more: u64,
+        held: u64,
+        patience: Duration,
+    ) -> BoxFuture<'_, Option<Credit>> {
+        Box::pin(async move {
+            let need = Need {
+                tenant: self.tenant.clone(),
+                purpose: if held == 0 {
+                    Purpose::Admit
+                } else {
+                    Purpose::Expand
+                },
+                bytes: more,
+                held,
+            };
+            let credit = credit_for(&self.port.shared.error_reserve.pool, need, patience).await?;
+            // Requests that went first may have used up what is read for the tenant.
+            if held == 0 && !self.may_read() {
+                return None;
+            }
+            self.read = Some((0, held + more));
+            Some(credit)
+        })
     }
 
-    async fn store_errors(mut self: Box<Self>, request: Bytes, mut credit: Credit) -> PortError {
-        let (port, tenant) = (&self.port, &self.tenant);
-        let (settings, bytes) = (port.shared.settings.load(), request.len() as u64);
-        let no_credit = |_| self.refusal.clone();
-        let scanned = port.scan(tenant, request, &mut credit, &settings, no_credit);
-        let spans = scanned.as_ref().map_or(0, |one| one.batch.spans.len());
-        self.read = Some((spans, bytes));
-        let Ok(mut scanned) = scanned else {
-            return self.refusal.clone();
-        };
-        let (limits, _) = port.limits(tenant);
-        let full_traces = &port.shared.quotas.full_traces;
-        full_traces.reject(&mut scanned.batch, &limits);
-        let (batch, credit) = (Arc::new(scanned.batch), Arc::new(credit));
-        self.store_errors_of(batch, settings, credit).await
+    fn store_errors(
+        mut self: Box<Self>,
+        request: Bytes,
+        mut credit: Credit,
+    ) -> BoxFuture<'static, PortError> {
+        Box::pin(async move {
+            let (port, tenant) = (&self.port, &self.tenant);
+            let (settings, bytes) = (port.shared.settings.load(), request.len() as u64);
+            let no_credit = |_| self.refusal.clone();
+            let scanned = port.scan(tenant, request, &mut credit, &settings, no_credit);
+            let spans = scanned.as_ref().map_or(0, |one| one.batch.spans.len());
+            self.read = Some((spans, bytes));
+            let Ok(mut scanned) = scanned else {
+                return self.refusal.clone();
+            };
+            let (limits, _) = port.limits(tenant);
+            let full_traces = &port.shared.quotas.full_traces;
+            full_traces.reject(&mut scanned.batch, &limits);
+            let (batch, credit) = (Arc::new(scanned.batch), Arc::new(credit));
+            self.store_errors_of(batch, settings, credit).await
+        })
     }
 }
 

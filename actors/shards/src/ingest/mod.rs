@@ -7,13 +7,13 @@ mod refusals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::amount::counted;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{ChangedSpans, RejectReason, RejectedSpans, Scanned, scan_request};
 use spandrel_model::ports::{ExportOutcome, Ingest, RefusedRequest};
@@ -40,7 +40,6 @@ pub(crate) struct IngestPort {
     pub(crate) require_tenant: bool,
 }
 
-#[async_trait]
 impl Ingest for IngestPort {
     fn tenant(&self, name: Option<&str>) -> Result<TenantId, PortError> {
         let Some(name) = name else {
@@ -67,61 +66,67 @@ impl Ingest for IngestPort {
         Err(PortError::new(ErrorClass::Forbidden, "unknown_tenant", message).with_tenant(&tenant))
     }
 
-    async fn admit(
-        &self,
-        tenant: &TenantId,
+    fn admit<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         bytes: u64,
         patience: Duration,
-    ) -> Result<Credit, PortError> {
-        self.check_share(tenant)
-            .inspect_err(|refusal| meters::refused(refusal.code, bytes))?;
-        let begun = Instant::now();
-        if !self.shared.wait_unread(tenant, patience).await {
-            return Err(self.refused_for_credit(tenant, bytes));
-        }
-        let patience = patience.saturating_sub(begun.elapsed());
-        let need = Need {
-            tenant: tenant.clone(),
-            purpose: Purpose::Admit,
-            bytes,
-            held: 0,
-        };
-        let credit = credit_for(&self.shared.pool, need, patience).await;
-        credit.ok_or_else(|| self.refused_for_credit(tenant, bytes))
+    ) -> PortFuture<'a, Credit> {
+        Box::pin(async move {
+            self.check_share(tenant)
+                .inspect_err(|refusal| meters::refused(refusal.code, bytes))?;
+            let begun = Instant::now();
+            if !self.shared.wait_unread(tenant, patience).await {
+                return Err(self.refused_for_credit(tenant, bytes));
+            }
+            let patience = patience.saturating_sub(begun.elapsed());
+            let need = Need {
+                tenant: tenant.clone(),
+                purpose: Purpose::Admit,
+                bytes,
+                held: 0,
+            };
+            let credit = credit_for(&self.shared.pool, need, patience).await;
+            credit.ok_or_else(|| self.refused_for_credit(tenant, bytes))
+        })
     }
 
-    async fn expand(
-        &self,
-        tenant: &TenantId,
-        credit: &mut Credit,
+    fn expand<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        credit: &'a mut Credit,
         more: u64,
         patience: Duration,
-    ) -> Result<(), PortError> {
-        let need = Need {
-            tenant: tenant.clone(),
-            purpose: Purpose::Expand,
-            bytes: more,
-            held: credit.bytes(),
-        };
-        match credit_for(&self.shared.pool, need, patience).await {
-            Some(more) => credit.join(more),
-            None => return Err(self.refused_for_credit(tenant, credit.bytes() + more)),
-        }
-        Ok(())
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let need = Need {
+                tenant: tenant.clone(),
+                purpose: Purpose::Expand,
+                bytes: more,
+                held: credit.bytes(),
+            };
+            match credit_for(&self.shared.pool, need, patience).await {
+                Some(more) => credit.join(more),
+                None => return Err(self.refused_for_credit(tenant, credit.bytes() + more)),
+            }
+            Ok(())
+        })
     }
 
-    async fn export(
-        &self,
-        tenant: &TenantId,
+    fn export<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         request: Bytes,
         credit: Credit,
-    ) -> Result<ExportOutcome, PortError> {
-        let bytes = request.len() as u64;
-        let outcome = self.take(tenant, request, credit).await;
-        if let Err(error) = &outcome {
-            meters::refused(error.code, bytes);
-        }
-        outcome
+    ) -> PortFuture<'a, ExportOutcome> {
+        Box::pin(async move {
+            let bytes = request.len() as u64;
+            let outcome = self.take(tenant, request, credit).await;
+            if let Err(error) = &outcome {
+                meters::refused(error.code, bytes);
+            }
+            outcome
+        })
     }
 
     fn refused(&self, tenant: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>> {

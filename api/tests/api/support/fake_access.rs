@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
@@ -38,33 +38,34 @@ impl FakeAccess {
     }
 }
 
-#[async_trait]
 impl Access for FakeAccess {
-    async fn authorize(&self, right: Right, caller: Caller<'_>) -> Result<Permit, PortError> {
-        if !caller.is_local {
-            self.remote.fetch_add(1, Ordering::Relaxed);
-        }
-        let rules = self.rules.lock();
-        let allowed = self.allowed.lock();
-        let decided = match caller
-            .service
-            .and_then(|service| allowed.tenant_of(service))
-        {
-            Some(_) => Ok(None),
-            None => rules.decide(right, caller.is_local, caller.token, UnixNanos(1)),
-        };
-        let token = decided.map_err(|refusal| {
-            let class = ErrorClass::Unauthenticated;
-            PortError::new(class, "refused", format!("{refusal:?}"))
-        })?;
-        let token = token.as_ref().map(|known| &known.token);
-        Ok(Permit {
-            author: Author {
-                token: token.map(|token| token.name.clone()).unwrap_or_default(),
-                address: caller.address.to_string(),
-            },
-            tenant: token.and_then(|token| token.tenant.clone()),
-            user: None,
+    fn authorize<'a>(&'a self, right: Right, caller: Caller<'a>) -> PortFuture<'a, Permit> {
+        Box::pin(async move {
+            if !caller.is_local {
+                self.remote.fetch_add(1, Ordering::Relaxed);
+            }
+            let rules = self.rules.lock();
+            let allowed = self.allowed.lock();
+            let decided = match caller
+                .service
+                .and_then(|service| allowed.tenant_of(service))
+            {
+                Some(_) => Ok(None),
+                None => rules.decide(right, caller.is_local, caller.token, UnixNanos(1)),
+            };
+            let token = decided.map_err(|refusal| {
+                let class = ErrorClass::Unauthenticated;
+                PortError::new(class, "refused", format!("{refusal:?}"))
+            })?;
+            let token = token.as_ref().map(|known| &known.token);
+            Ok(Permit {
+                author: Author {
+                    token: token.map(|token| token.name.clone()).unwrap_or_default(),
+                    address: caller.address.to_string(),
+                },
+                tenant: token.and_then(|token| token.tenant.clone()),
+                user: None,
+            })
         })
     }
 
@@ -109,154 +110,176 @@ impl Access for FakeAccess {
         self.rules.lock().mode()
     }
 
-    async fn access(&self) -> AccessView {
-        AccessView {
-            mode: self.mode(),
-            strangers: vec![StrangerView {
-                address: "10.0.0.9".to_owned(),
-                agent: "curl".to_owned(),
-                activity: "send spans".to_owned(),
-                tenant: "shop".to_owned(),
-                last_seen: UnixNanos(5),
-                requests: 3,
-            }],
-            silent: Vec::new(),
-        }
-    }
-
-    async fn tokens(&self) -> Vec<TokenView> {
-        Vec::new()
-    }
-
-    async fn create_token(
-        &self,
-        author: &Author,
-        request: NewTokenRequest,
-    ) -> Result<NewToken, PortError> {
-        let mut created = self.created.lock();
-        created.push((author.clone(), request));
-        Ok(NewToken {
-            id: "1f".to_owned(),
-            secret: "spandrel-read-1".to_owned(),
+    fn access(&self) -> BoxFuture<'_, AccessView> {
+        Box::pin(async move {
+            AccessView {
+                mode: self.mode(),
+                strangers: vec![StrangerView {
+                    address: "10.0.0.9".to_owned(),
+                    agent: "curl".to_owned(),
+                    activity: "send spans".to_owned(),
+                    tenant: "shop".to_owned(),
+                    last_seen: UnixNanos(5),
+                    requests: 3,
+                }],
+                silent: Vec::new(),
+            }
         })
     }
 
-    async fn revoke_token(&self, _: &Author, id: &str) -> Result<(), PortError> {
-        let message = format!("there is no token `{id}`");
-        Err(PortError::new(ErrorClass::NotFound, "no_token", message))
+    fn tokens(&self) -> BoxFuture<'_, Vec<TokenView>> {
+        Box::pin(async move { Vec::new() })
     }
 
-    async fn audit(&self, since: UnixNanos) -> Vec<AuditView> {
-        let change = AuditView {
-            at: UnixNanos(since.0.saturating_add(1)),
-            by: "ci".to_owned(),
-            address: "10.0.0.9".to_owned(),
-            setting: "retention".to_owned(),
-            before: "7d".to_owned(),
-            after: "14d".to_owned(),
-        };
-        vec![change]
+    fn create_token<'a>(
+        &'a self,
+        author: &'a Author,
+        request: NewTokenRequest,
+    ) -> PortFuture<'a, NewToken> {
+        Box::pin(async move {
+            let mut created = self.created.lock();
+            created.push((author.clone(), request));
+            Ok(NewToken {
+                id: "1f".to_owned(),
+                secret: "spandrel-read-1".to_owned(),
+            })
+        })
+    }
+
+    fn revoke_token<'a>(&'a self, _: &'a Author, id: &'a str) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let message = format!("there is no token `{id}`");
+            Err(PortError::new(ErrorClass::NotFound, "no_token", message))
+        })
+    }
+
+    fn audit(&self, since: UnixNanos) -> BoxFuture<'_, Vec<AuditView>> {
+        Box::pin(async move {
+            let change = AuditView {
+                at: UnixNanos(since.0.saturating_add(1)),
+                by: "ci".to_owned(),
+                address: "10.0.0.9".to_owned(),
+                setting: "retention".to_owned(),
+                before: "7d".to_owned(),
+                after: "14d".to_owned(),
+            };
+            vec![change]
+        })
     }
 }
 
-#[async_trait]
 impl Tenants for FakeAccess {
-    async fn delete(&self, _: &Author, _: &TenantId, accepts_loss: bool) -> Result<(), PortError> {
-        let loss = PortError::new(ErrorClass::Invalid, "loss", "confirm it");
-        accepts_loss.then_some(()).ok_or(loss)
+    fn delete<'a>(
+        &'a self,
+        _: &'a Author,
+        _: &'a TenantId,
+        accepts_loss: bool,
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let loss = PortError::new(ErrorClass::Invalid, "loss", "confirm it");
+            accepts_loss.then_some(()).ok_or(loss)
+        })
     }
 
-    async fn erase(
-        &self,
-        _: &Author,
-        _: &TenantId,
-        _: &[spandrel_model::ids::TraceId],
-    ) -> Result<(), PortError> {
-        Ok(())
+    fn erase<'a>(
+        &'a self,
+        _: &'a Author,
+        _: &'a TenantId,
+        _: &'a [spandrel_model::ids::TraceId],
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
     fn erasure(&self) -> spandrel_model::tenancy::ErasureView {
         spandrel_model::tenancy::ErasureView::default()
     }
 
-    async fn deletion(&self, _: &TenantId) -> Result<DeletionView, PortError> {
-        Ok(DeletionView {
-            free_at: UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND),
-            archives: ArchivesLeft::Deleting,
-            error: None,
+    fn deletion<'a>(&'a self, _: &'a TenantId) -> PortFuture<'a, DeletionView> {
+        Box::pin(async move {
+            Ok(DeletionView {
+                free_at: UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND),
+                archives: ArchivesLeft::Deleting,
+                error: None,
+            })
         })
     }
 
-    async fn keys(&self, _: &TenantId) -> Result<KeysView, PortError> {
-        Ok(KeysView::default())
+    fn keys<'a>(&'a self, _: &'a TenantId) -> PortFuture<'a, KeysView> {
+        Box::pin(async move { Ok(KeysView::default()) })
     }
 
-    async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError> {
-        let limit = LimitView {
-            limit: if tenant.as_str() == "budgeted" {
-                Limit::KeptBytesPerDay
-            } else {
-                Limit::SpansPerSecond
-            },
-            setting: Setting::Of(20_000),
-            origin: Origin::Tier("gold".to_owned()),
-            now: Some(31.5),
-            refused: Some(2),
-        };
-        Ok(TenantView {
-            tenant: tenant.clone(),
-            tier: "gold".to_owned(),
-            limits: vec![limit],
-            losses: vec![LossView {
-                kind: "limit".to_owned(),
-                cause: "spans_per_second".to_owned(),
-                spans: 2,
-                services: vec![("cart".to_owned(), 2)],
-            }],
-            counted_since: None,
-            silent: vec![NodeId(3)],
+    fn tenant<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, TenantView> {
+        Box::pin(async move {
+            let limit = LimitView {
+                limit: if tenant.as_str() == "budgeted" {
+                    Limit::KeptBytesPerDay
+                } else {
+                    Limit::SpansPerSecond
+                },
+                setting: Setting::Of(20_000),
+                origin: Origin::Tier("gold".to_owned()),
+                now: Some(31.5),
+                refused: Some(2),
+            };
+            Ok(TenantView {
+                tenant: tenant.clone(),
+                tier: "gold".to_owned(),
+                limits: vec![limit],
+                losses: vec![LossView {
+                    kind: "limit".to_owned(),
+                    cause: "spans_per_second".to_owned(),
+                    spans: 2,
+                    services: vec![("cart".to_owned(), 2)],
+                }],
+                counted_since: None,
+                silent: vec![NodeId(3)],
+            })
         })
     }
 
-    async fn set_limits(
-        &self,
-        _: &Author,
-        _: &TenantId,
-        set: &[(String, String)],
-        unset: &[String],
+    fn set_limits<'a>(
+        &'a self,
+        _: &'a Author,
+        _: &'a TenantId,
+        set: &'a [(String, String)],
+        unset: &'a [String],
         _: Consent,
-    ) -> Result<AppliedChange, PortError> {
-        let mut own = OwnLimits::default();
-        for (name, value) in set {
-            let wrong = |message| PortError::invalid(name, message);
-            own.set(name, value).map_err(wrong)?;
-        }
-        for name in unset {
-            let wrong = |message| PortError::invalid(name, message);
-            own.unset(name).map_err(wrong)?;
-        }
-        Ok(AppliedChange::default())
+    ) -> PortFuture<'a, AppliedChange> {
+        Box::pin(async move {
+            let mut own = OwnLimits::default();
+            for (name, value) in set {
+                let wrong = |message| PortError::invalid(name, message);
+                own.set(name, value).map_err(wrong)?;
+            }
+            for name in unset {
+                let wrong = |message| PortError::invalid(name, message);
+                own.unset(name).map_err(wrong)?;
+            }
+            Ok(AppliedChange::default())
+        })
     }
 
-    async fn apply_limits(
-        &self,
-        _: &Author,
+    fn apply_limits<'a>(
+        &'a self,
+        _: &'a Author,
         file: LimitsFile,
         consent: Consent,
-    ) -> Result<AppliedChange, PortError> {
-        let changes = file.tiers.iter().map(|(name, own)| LimitsChange {
-            setting: format!("tier {name}"),
-            before: String::new(),
-            after: own.describe(),
-        });
-        Ok(AppliedChange {
-            differences: changes.collect(),
-            warnings: vec![format!("{consent:?}")],
+    ) -> PortFuture<'a, AppliedChange> {
+        Box::pin(async move {
+            let changes = file.tiers.iter().map(|(name, own)| LimitsChange {
+                setting: format!("tier {name}"),
+                before: String::new(),
+                after: own.describe(),
+            });
+            Ok(AppliedChange {
+                differences: changes.collect(),
+                warnings: vec![format!("{consent:?}")],
+            })
         })
     }
 
-    async fn limits(&self) -> LimitsFile {
-        LimitsFile::parse("tiers: {gold: {weight: 4}}").unwrap()
+    fn limits(&self) -> BoxFuture<'_, LimitsFile> {
+        Box::pin(async move { LimitsFile::parse("tiers: {gold: {weight: 4}}").unwrap() })
     }
 
     /// Every tenant but `default` has traces.

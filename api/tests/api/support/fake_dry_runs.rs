@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::policy::dry_run::{DryRunAnswer, DryRunRequest, DryRuns, Volume};
 use spandrel_model::search::Receipt;
@@ -30,37 +30,38 @@ impl Drop for NotifyOnDrop<'_> {
     }
 }
 
-#[async_trait]
 impl DryRuns for FakeDryRuns {
-    async fn run(
-        &self,
+    fn run<'a>(
+        &'a self,
         request: DryRunRequest,
-        progress: &(dyn Fn(f64) + Send + Sync),
-    ) -> Result<DryRunAnswer, PortError> {
-        let last = request.last;
-        self.requests.lock().push(request);
-        progress(0.4);
-        tokio::task::yield_now().await;
-        if last == FAILS {
-            return Err(PortError::unavailable("pressure", "short of memory", 1));
-        }
-        if last == HANGS {
-            let _guard = NotifyOnDrop(&self.abandoned);
-            return std::future::pending().await;
-        }
-        let mut answer = DryRunAnswer {
-            receipt: Receipt::empty(UnixNanos(0), UnixNanos(600 * UnixNanos::PER_SECOND)),
-            ..DryRunAnswer::default()
-        };
-        let sums = &mut answer.sums;
-        sums.tried = Volume {
-            traces: 2,
-            spans: 10,
-            bytes: 5_000,
-        };
-        sums.policy(0).kept = sums.tried;
-        sums.lost.count(UnixNanos(1), TraceId([1; 16]));
-        (sums.traces, sums.stored_spans, sums.stored_bytes) = (3, 2_000, 200_000);
-        Ok(answer)
+        progress: &'a (dyn Fn(f64) + Send + Sync),
+    ) -> PortFuture<'a, DryRunAnswer> {
+        Box::pin(async move {
+            let last = request.last;
+            self.requests.lock().push(request);
+            progress(0.4);
+            tokio::task::yield_now().await;
+            if last == FAILS {
+                return Err(PortError::unavailable("pressure", "short of memory", 1));
+            }
+            if last == HANGS {
+                let _guard = NotifyOnDrop(&self.abandoned);
+                return std::future::pending().await;
+            }
+            let mut answer = DryRunAnswer {
+                receipt: Receipt::empty(UnixNanos(0), UnixNanos(600 * UnixNanos::PER_SECOND)),
+                ..DryRunAnswer::default()
+            };
+            let sums = &mut answer.sums;
+            sums.tried = Volume {
+                traces: 2,
+                spans: 10,
+                bytes: 5_000,
+            };
+            sums.policy(0).kept = sums.tried;
+            sums.lost.count(UnixNanos(1), TraceId([1; 16]));
+            (sums.traces, sums.stored_spans, sums.stored_bytes) = (3, 2_000, 200_000);
+            Ok(answer)
+        })
     }
 }

@@ -15,7 +15,6 @@ pub mod web;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
@@ -23,6 +22,7 @@ use spandrel_model::batch::{SpanKind, StatusCode as SpanStatus};
 use spandrel_model::cluster::{ClusterView, NewJoinToken, NodeRole, NodeUse, NodeView, ShardLack};
 use spandrel_model::credit::{Credit, CreditPool, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{
     Admin, DecisionView, ExportOutcome, Ingest, NodeStatus, Query, RefusedRequest, TraceAbsence,
@@ -212,7 +212,6 @@ pub fn found() -> FoundTrace {
     }
 }
 
-#[async_trait]
 impl Ingest for Fake {
     fn tenant(&self, name: Option<&str>) -> Result<TenantId, PortError> {
         match name {
@@ -228,47 +227,53 @@ impl Ingest for Fake {
         }
     }
 
-    async fn admit(
-        &self,
-        tenant: &TenantId,
+    fn admit<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         bytes: u64,
         patience: Duration,
-    ) -> Result<Credit, PortError> {
-        self.credit_for(tenant, Purpose::Admit, bytes, 0, patience)
-            .await
+    ) -> PortFuture<'a, Credit> {
+        Box::pin(async move {
+            self.credit_for(tenant, Purpose::Admit, bytes, 0, patience)
+                .await
+        })
     }
 
-    async fn expand(
-        &self,
-        tenant: &TenantId,
-        credit: &mut Credit,
+    fn expand<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        credit: &'a mut Credit,
         more: u64,
         patience: Duration,
-    ) -> Result<(), PortError> {
-        let (purpose, held) = (Purpose::Expand, credit.bytes());
-        let more = self.credit_for(tenant, purpose, more, held, patience);
-        credit.join(more.await?);
-        Ok(())
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let (purpose, held) = (Purpose::Expand, credit.bytes());
+            let more = self.credit_for(tenant, purpose, more, held, patience);
+            credit.join(more.await?);
+            Ok(())
+        })
     }
 
-    async fn export(
-        &self,
-        tenant: &TenantId,
+    fn export<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         request: Bytes,
         credit: Credit,
-    ) -> Result<ExportOutcome, PortError> {
-        assert!(
-            credit.bytes() >= request.len() as u64,
-            "bytes came without credit"
-        );
-        if self.export_hangs {
-            std::future::pending::<()>().await;
-        }
-        if let Some(gate) = &self.gate {
-            gate.acquire().await.unwrap().forget();
-        }
-        self.exports.lock().push((tenant.clone(), request));
-        self.export_reply.lock().clone()
+    ) -> PortFuture<'a, ExportOutcome> {
+        Box::pin(async move {
+            assert!(
+                credit.bytes() >= request.len() as u64,
+                "bytes came without credit"
+            );
+            if self.export_hangs {
+                std::future::pending::<()>().await;
+            }
+            if let Some(gate) = &self.gate {
+                gate.acquire().await.unwrap().forget();
+            }
+            self.exports.lock().push((tenant.clone(), request));
+            self.export_reply.lock().clone()
+        })
     }
 
     fn refused(&self, _: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>> {
@@ -288,19 +293,24 @@ struct FakeRefused {
     hangs: bool,
 }
 
-#[async_trait]
 impl RefusedRequest for FakeRefused {
-    async fn credit(&mut self, more: u64, _: u64, _: Duration) -> Option<Credit> {
-        self.pool.try_take(more)
+    fn credit(&mut self, more: u64, _: u64, _: Duration) -> BoxFuture<'_, Option<Credit>> {
+        Box::pin(async move { self.pool.try_take(more) })
     }
 
-    async fn store_errors(self: Box<Self>, request: Bytes, credit: Credit) -> PortError {
-        assert!(credit.bytes() >= request.len() as u64);
-        self.read.lock().push(request);
-        if self.hangs {
-            std::future::pending::<()>().await;
-        }
-        self.refusal
+    fn store_errors(
+        self: Box<Self>,
+        request: Bytes,
+        credit: Credit,
+    ) -> BoxFuture<'static, PortError> {
+        Box::pin(async move {
+            assert!(credit.bytes() >= request.len() as u64);
+            self.read.lock().push(request);
+            if self.hangs {
+                std::future::pending::<()>().await;
+            }
+            self.refusal
+        })
     }
 }
 
@@ -339,150 +349,164 @@ struct FakeReader {
     count: Option<u32>,
 }
 
-#[async_trait]
 impl TraceReader for FakeReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        match self.pieces.next() {
-            None if self.breaks => Err(PortError::internal("the disk is gone")),
-            next => Ok(next),
-        }
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            match self.pieces.next() {
+                None if self.breaks => Err(PortError::internal("the disk is gone")),
+                next => Ok(next),
+            }
+        })
     }
 
-    async fn count(&mut self) -> Result<Option<u32>, PortError> {
-        Ok(self.count)
+    fn count(&mut self) -> PortFuture<'_, Option<u32>> {
+        Box::pin(async move { Ok(self.count) })
     }
 }
 
-#[async_trait]
 impl Admin for Fake {
-    async fn status(&self) -> NodeStatus {
-        NodeStatus {
-            node: NodeId(7),
-            cluster: "test<b>".to_owned(),
-            version: "0.1.0".to_owned(),
-            ready: self.not_ready.is_none(),
-            not_ready_because: self.not_ready.clone().unwrap_or_default(),
-            shards: 64,
-            pressure: 0,
-            credit_capacity_bytes: self.pool.capacity(),
-            credit_used_bytes: self.pool.used(),
-            open_traces: 1,
-            unpaged_traces: 2,
-            uncompared_buckets: 3,
-            differing_buckets: 4,
-            journal_bytes: 3,
-            block_bytes: 4,
-            index_bytes: 5,
-            journal_since: UnixNanos(6),
-            index_watermark: UnixNanos(7),
-            policy_version: 3,
-            policies: vec!["errors: keep".to_owned()],
-            retention_seconds: 604_800,
-            expiry_paused_because: None,
-            paging_fails_because: None,
-            oldest_release: "0.4".to_owned(),
-            bounds: Vec::new(),
-        }
+    fn status(&self) -> BoxFuture<'_, NodeStatus> {
+        Box::pin(async move {
+            NodeStatus {
+                node: NodeId(7),
+                cluster: "test<b>".to_owned(),
+                version: "0.1.0".to_owned(),
+                ready: self.not_ready.is_none(),
+                not_ready_because: self.not_ready.clone().unwrap_or_default(),
+                shards: 64,
+                pressure: 0,
+                credit_capacity_bytes: self.pool.capacity(),
+                credit_used_bytes: self.pool.used(),
+                open_traces: 1,
+                unpaged_traces: 2,
+                uncompared_buckets: 3,
+                differing_buckets: 4,
+                journal_bytes: 3,
+                block_bytes: 4,
+                index_bytes: 5,
+                journal_since: UnixNanos(6),
+                index_watermark: UnixNanos(7),
+                policy_version: 3,
+                policies: vec!["errors: keep".to_owned()],
+                retention_seconds: 604_800,
+                expiry_paused_because: None,
+                paging_fails_because: None,
+                oldest_release: "0.4".to_owned(),
+                bounds: Vec::new(),
+            }
+        })
     }
 
     fn settings(&self) -> Arc<dyn StoredSettings> {
         Arc::new(self.settings.lock().clone())
     }
 
-    async fn store(&self, _: &Author, update: Update) -> Result<(), PortError> {
-        if update.kind == Kind::ACCESS {
-            let mode = AccessMode::read(update.text.as_deref()).unwrap();
-            *self.access.rules.lock() = AccessRules::new(mode, []);
-        }
-        self.settings.lock().store(update);
-        Ok(())
+    fn store<'a>(&'a self, _: &'a Author, update: Update) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            if update.kind == Kind::ACCESS {
+                let mode = AccessMode::read(update.text.as_deref()).unwrap();
+                *self.access.rules.lock() = AccessRules::new(mode, []);
+            }
+            self.settings.lock().store(update);
+            Ok(())
+        })
     }
 
-    async fn create_tenant(&self, author: &Author, _: TenantId) -> Result<(), PortError> {
-        self.authors.lock().push(author.clone());
-        Ok(())
+    fn create_tenant<'a>(&'a self, author: &'a Author, _: TenantId) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            self.authors.lock().push(author.clone());
+            Ok(())
+        })
     }
 
-    async fn resume_expiry(&self, _: &Author, _: bool) -> Result<(), PortError> {
-        Ok(())
+    fn resume_expiry<'a>(&'a self, _: &'a Author, _: bool) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn flush(&self) -> Result<(), PortError> {
-        Ok(())
+    fn flush(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn cluster(&self) -> ClusterView {
-        let node = |node: u64, role| NodeView {
-            node: NodeId(node),
-            state: NodeUse::Up,
-            role,
-            zone: "a".to_owned(),
-            link_address: format!("10.0.0.{node}:7200"),
-            http_address: String::new(),
-            grpc_address: String::new(),
-            version: (node == 7).then(|| "0.1.0".to_owned()),
-            boot: 3,
-            silent_ms: (node == 8).then_some(40),
-            primary_shards: 32,
-            in_sync_shards: 64,
-            filling_shards: 0,
-            needed_copies: 6,
-            lost_blocks: 0,
-            damaged_blocks: 0,
-            copying: None,
-        };
-        ClusterView {
-            cluster: "00000000000000ab".to_owned(),
-            asked: NodeId(7),
-            leader: Some(NodeId(8)),
-            epoch: 12,
-            shards: 64,
-            replication: 3,
-            effective_replication: 2,
-            nodes: vec![node(7, NodeRole::Voter), node(8, NodeRole::Leader)],
-            lacking: vec![ShardLack {
-                shard: ShardId(5),
-                copies: 1,
-            }],
-            lacking_copies: 9,
-            lost_pieces: 0,
-            critical_zones: Vec::new(),
-        }
+    fn cluster(&self) -> BoxFuture<'_, ClusterView> {
+        Box::pin(async move {
+            let node = |node: u64, role| NodeView {
+                node: NodeId(node),
+                state: NodeUse::Up,
+                role,
+                zone: "a".to_owned(),
+                link_address: format!("10.0.0.{node}:7200"),
+                http_address: String::new(),
+                grpc_address: String::new(),
+                version: (node == 7).then(|| "0.1.0".to_owned()),
+                boot: 3,
+                silent_ms: (node == 8).then_some(40),
+                primary_shards: 32,
+                in_sync_shards: 64,
+                filling_shards: 0,
+                needed_copies: 6,
+                lost_blocks: 0,
+                damaged_blocks: 0,
+                copying: None,
+            };
+            ClusterView {
+                cluster: "00000000000000ab".to_owned(),
+                asked: NodeId(7),
+                leader: Some(NodeId(8)),
+                epoch: 12,
+                shards: 64,
+                replication: 3,
+                effective_replication: 2,
+                nodes: vec![node(7, NodeRole::Voter), node(8, NodeRole::Leader)],
+                lacking: vec![ShardLack {
+                    shard: ShardId(5),
+                    copies: 1,
+                }],
+                lacking_copies: 9,
+                lost_pieces: 0,
+                critical_zones: Vec::new(),
+            }
+        })
     }
 
-    async fn leave_node(&self) -> Result<(), PortError> {
-        let message = "no other node is up";
-        Err(PortError::new(ErrorClass::Invalid, "last_node", message))
+    fn leave_node(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move {
+            let message = "no other node is up";
+            Err(PortError::new(ErrorClass::Invalid, "last_node", message))
+        })
     }
 
-    async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
-        if node == NodeId(8) && accepts_loss {
-            return Ok(());
-        }
-        if node == NodeId(8) {
-            let message = "nobody else holds it";
-            return Err(PortError::new(ErrorClass::Invalid, "only_copy", message));
-        }
-        let message = "it is not in the cluster";
-        Err(PortError::new(
-            ErrorClass::NotFound,
-            "unknown_node",
-            message,
-        ))
+    fn remove_node(&self, node: NodeId, accepts_loss: bool) -> PortFuture<'_, ()> {
+        Box::pin(async move {
+            if node == NodeId(8) && accepts_loss {
+                return Ok(());
+            }
+            if node == NodeId(8) {
+                let message = "nobody else holds it";
+                return Err(PortError::new(ErrorClass::Invalid, "only_copy", message));
+            }
+            let message = "it is not in the cluster";
+            Err(PortError::new(
+                ErrorClass::NotFound,
+                "unknown_node",
+                message,
+            ))
+        })
     }
 
-    async fn repair(&self) -> Result<(), PortError> {
-        Ok(())
+    fn repair(&self) -> PortFuture<'_, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn give_up_lost_blocks(&self, _: &Author) -> Result<(), PortError> {
-        Ok(())
+    fn give_up_lost_blocks<'a>(&'a self, _: &'a Author) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
-    async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {
-        Ok(NewJoinToken {
-            token: "spandrel-join-1".to_owned(),
-            expires: UnixNanos(8),
+    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken> {
+        Box::pin(async move {
+            Ok(NewJoinToken {
+                token: "spandrel-join-1".to_owned(),
+                expires: UnixNanos(8),
+            })
         })
     }
 }

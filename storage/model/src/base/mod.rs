@@ -3,6 +3,7 @@
 pub mod amount;
 pub mod credit;
 pub mod error;
+pub mod future;
 pub mod ids;
 pub mod limits;
 pub mod pem;

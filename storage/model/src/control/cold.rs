@@ -1,8 +1,6 @@
 //! The port for the cold tier, which keeps older hours in an object store, and what it reports.
 
-use async_trait::async_trait;
-
-use crate::error::PortError;
+use crate::future::{BoxFuture, PortFuture};
 use crate::ids::{NodeId, UnixNanos};
 use crate::settings::Restore;
 use crate::tenancy::Author;
@@ -131,57 +129,56 @@ pub struct NodeStorage {
 }
 
 /// Operates the cold tier. Each change returns once this node has applied it.
-#[async_trait]
 pub trait Cold: Send + Sync {
     /// Tries the store, and asks the other nodes.
-    async fn status(&self) -> ColdStatus;
+    fn status(&self) -> BoxFuture<'_, ColdStatus>;
 
     /// Starts archiving, or changes the store or the age at which hours move. A value that is left out stays as it is,
     /// or gets its default.
     ///
     /// # Errors
     /// `Invalid` for a value or a store that does not fit; `Unavailable` while the store or a node does not answer.
-    async fn turn_on(
-        &self,
-        author: &Author,
-        url: Option<&str>,
+    fn turn_on<'a>(
+        &'a self,
+        author: &'a Author,
+        url: Option<&'a str>,
         after_seconds: Option<u64>,
         lacking: Lacking,
-    ) -> Result<(), PortError>;
+    ) -> PortFuture<'a, ()>;
 
     /// Starts to take the hours and the retentions of a store that has changed without this cluster.
     ///
     /// # Errors
     /// `Invalid` for a store that the request does not allow; `Unavailable` as for [`Self::start_move`].
-    async fn start_adopt(&self, author: &Author, request: AdoptRequest) -> Result<(), PortError>;
+    fn start_adopt<'a>(&'a self, author: &'a Author, request: AdoptRequest) -> PortFuture<'a, ()>;
 
     /// Starts to look for lost archives. The status counts them afterwards.
     ///
     /// # Errors
     /// `Invalid` without a store; `Unavailable` as for [`Self::start_move`].
-    async fn start_verify(&self) -> Result<(), PortError>;
+    fn start_verify(&self) -> PortFuture<'_, ()>;
 
     /// Stops archiving and moving.
     ///
     /// # Errors
     /// `Invalid` while a retention is too long for blocks; `Unavailable`.
-    async fn turn_off(&self, author: &Author) -> Result<(), PortError>;
+    fn turn_off<'a>(&'a self, author: &'a Author) -> PortFuture<'a, ()>;
 
     /// Starts to move the hours that ended at least this long ago; with 0, all hours including the current one. The
     /// status has its progress, and then its error.
     ///
     /// # Errors
     /// `Invalid` while the cold tier is off; `Unavailable` while the store does not answer or other work runs.
-    async fn start_move(&self, author: &Author, older_than_seconds: u64) -> Result<(), PortError>;
+    fn start_move<'a>(&'a self, author: &'a Author, older_than_seconds: u64) -> PortFuture<'a, ()>;
 
     /// Starts to copy archives to the disk of every node, where they stay for `seconds`. It sets `restore.until` itself.
     ///
     /// # Errors
     /// `Invalid` if no moved archive matches; `Unavailable` while other work runs.
-    async fn start_restore(
-        &self,
-        author: &Author,
+    fn start_restore<'a>(
+        &'a self,
+        author: &'a Author,
         restore: Restore,
         seconds: u64,
-    ) -> Result<(), PortError>;
+    ) -> PortFuture<'a, ()>;
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{ClusterView, NewJoinToken};
 use crate::credit::Credit;
 use crate::error::PortError;
+use crate::future::{BoxFuture, PortFuture};
 pub use crate::ids::TraceExtent;
 use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 use crate::search::{
@@ -34,7 +34,6 @@ pub struct ExportOutcome {
 }
 
 /// Receives spans.
-#[async_trait]
 pub trait Ingest: Send + Sync {
     /// Resolves and checks the tenant of a request; `None` when the request names none.
     ///
@@ -48,37 +47,37 @@ pub trait Ingest: Send + Sync {
     ///
     /// # Errors
     /// `Unavailable` with a retry hint when the request got no credit.
-    async fn admit(
-        &self,
-        tenant: &TenantId,
+    fn admit<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         bytes: u64,
         patience: Duration,
-    ) -> Result<Credit, PortError>;
+    ) -> PortFuture<'a, Credit>;
 
     /// Takes credit for `more` bytes of a request that is in memory in part. It waits like [`Ingest::admit`], before
     /// requests of which nothing is in memory.
     ///
     /// # Errors
     /// As [`Ingest::admit`].
-    async fn expand(
-        &self,
-        tenant: &TenantId,
-        credit: &mut Credit,
+    fn expand<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        credit: &'a mut Credit,
         more: u64,
         patience: Duration,
-    ) -> Result<(), PortError>;
+    ) -> PortFuture<'a, ()>;
 
     /// Stores one `ExportTraceServiceRequest` in protobuf. Returns when each accepted span is durable and can be
     /// found by trace id.
     ///
     /// # Errors
     /// `Invalid` for bytes that are no such message; `Unavailable` and `OverLimit` when the caller may try again later.
-    async fn export(
-        &self,
-        tenant: &TenantId,
+    fn export<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         request: Bytes,
         credit: Credit,
-    ) -> Result<ExportOutcome, PortError>;
+    ) -> PortFuture<'a, ExportOutcome>;
 
     /// Offers to store the error spans of a request that [`Ingest::admit`] or [`Ingest::expand`] has refused. `None` if
     /// the request is not worth reading. [`Ingest::export`] does the same by itself for a request that it refuses.
@@ -112,15 +111,19 @@ impl dyn Ingest {
 }
 
 /// A request that stays refused, and is read for its error spans alone.
-#[async_trait]
 pub trait RefusedRequest: Send {
     /// Takes credit for `more` bytes of the request, which holds `held` bytes of such credit. It waits like
     /// [`Ingest::admit`]. `None`: the request cannot be read.
-    async fn credit(&mut self, more: u64, held: u64, patience: Duration) -> Option<Credit>;
+    fn credit(&mut self, more: u64, held: u64, patience: Duration)
+    -> BoxFuture<'_, Option<Credit>>;
 
     /// Stores the error spans of an `ExportTraceServiceRequest`, as far as the tenant's reserve allows. Returns the
     /// refusal, whose message now tells of them.
-    async fn store_errors(self: Box<Self>, request: Bytes, credit: Credit) -> PortError;
+    fn store_errors(
+        self: Box<Self>,
+        request: Bytes,
+        credit: Credit,
+    ) -> BoxFuture<'static, PortError>;
 }
 
 /// The decision about a trace, as users see it.
@@ -159,21 +162,20 @@ impl DecisionView {
 }
 
 /// Reads the spans of a trace piece by piece.
-#[async_trait]
 pub trait TraceReader: Send {
     /// The next piece: the bytes of a protobuf `TracesData` (its `resource_spans`, about 1 MiB at most). All pieces
     /// concatenated are one `TracesData`. `None` at the end.
     ///
     /// # Errors
     /// `Corrupt` or `Unavailable` when the rest cannot be read.
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError>;
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>>;
 
     /// The number of spans in all pieces; `None` from a reader that cannot look ahead.
     ///
     /// # Errors
     /// As for [`Self::next`].
-    async fn count(&mut self) -> Result<Option<u32>, PortError> {
-        Ok(None)
+    fn count(&mut self) -> PortFuture<'_, Option<u32>> {
+        Box::pin(async move { Ok(None) })
     }
 }
 
@@ -241,61 +243,60 @@ pub enum TraceLookup {
 }
 
 /// Reads traces.
-#[async_trait]
 pub trait Query: Send + Sync {
     /// One trace by id.
     ///
     /// # Errors
     /// `Unavailable` (`holders_unreachable`) when nothing was found while some holder did not answer.
-    async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError>;
+    fn trace<'a>(&'a self, tenant: &'a TenantId, trace_id: TraceId) -> PortFuture<'a, TraceLookup>;
 
     /// Searches for traces.
     ///
     /// # Errors
     /// `OverLimit` when too many queries of the tenant run.
-    async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError>;
+    fn search(&self, request: SearchRequest) -> PortFuture<'_, SearchAnswer>;
 
     /// Counts all traces that a filter finds, and draws a sample of them.
     ///
     /// # Errors
     /// As [`Query::search`].
-    async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError>;
+    fn survey(&self, request: SurveyRequest) -> PortFuture<'_, SurveyAnswer>;
 
     /// Computes time series from spans.
     ///
     /// # Errors
     /// As [`Query::search`]; `Invalid` when the result would have too many series or samples.
-    async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError>;
+    fn series(&self, request: SeriesRequest) -> PortFuture<'_, SeriesAnswer>;
 
     /// Adds up the bytes of kept spans, by the values of a field or by attribute key.
     ///
     /// # Errors
     /// As [`Query::search`]; `Invalid` for a field that needs the whole trace.
-    async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError>;
+    fn cost(&self, request: CostRequest) -> PortFuture<'_, CostAnswer>;
 
     /// Lists services, operations, tags or tag values.
     ///
     /// # Errors
     /// As [`Query::search`].
-    async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError>;
+    fn names(&self, request: NamesRequest) -> PortFuture<'_, NamesAnswer>;
 
     /// Adds up calls, errors and durations of all spans, also of those that were dropped.
     ///
     /// # Errors
     /// As [`Query::search`]; `Invalid` for too many steps; `Unavailable` when the counts cannot be read in time.
-    async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError>;
+    fn statistics(&self, request: StatisticsRequest) -> PortFuture<'_, StatisticsAnswer>;
 
     /// Adds up the calls between services, queues, databases and outside hosts.
     ///
     /// # Errors
     /// As [`Query::statistics`].
-    async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError>;
+    fn service_map(&self, request: MapRequest) -> PortFuture<'_, MapAnswer>;
 
     /// The counters of this node alone, for Prometheus.
     ///
     /// # Errors
     /// As [`Query::search`].
-    async fn service_totals(&self, tenant: &TenantId) -> Result<ServiceTotals, PortError>;
+    fn service_totals<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, ServiceTotals>;
 
     /// The hashes that attribute rules may have stored for a text.
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String>;
@@ -311,11 +312,11 @@ pub trait Query: Send + Sync {
     ///
     /// # Errors
     /// `NotFound` when the journal no longer holds the trace.
-    async fn promote(
-        &self,
-        tenant: &TenantId,
+    fn promote<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         trace_id: TraceId,
-    ) -> Result<DecisionView, PortError>;
+    ) -> PortFuture<'a, DecisionView>;
 }
 
 /// The state of a node, for users and for `/ready`.
@@ -432,10 +433,9 @@ pub struct PolicyView {
 }
 
 /// Reads and changes the state of the node and the cluster.
-#[async_trait]
 pub trait Admin: Send + Sync {
     /// The node's state.
-    async fn status(&self) -> NodeStatus;
+    fn status(&self) -> BoxFuture<'_, NodeStatus>;
 
     /// The replicated settings as this node knows them now.
     fn settings(&self) -> Arc<dyn StoredSettings>;
@@ -445,60 +445,60 @@ pub trait Admin: Send + Sync {
     /// # Errors
     /// `NotFound` for an unknown tenant; `Unavailable` when the setting has changed since it was read, when the settings
     /// cannot be replicated now.
-    async fn store(&self, author: &Author, update: Update) -> Result<(), PortError>;
+    fn store<'a>(&'a self, author: &'a Author, update: Update) -> PortFuture<'a, ()>;
 
     /// Registers a tenant.
     ///
     /// # Errors
     /// `OverLimit` at 10,000 tenants.
-    async fn create_tenant(&self, author: &Author, tenant: TenantId) -> Result<(), PortError>;
+    fn create_tenant<'a>(&'a self, author: &'a Author, tenant: TenantId) -> PortFuture<'a, ()>;
 
     /// The cluster as this node sees it. Briefly queries the other nodes for their versions.
-    async fn cluster(&self) -> ClusterView;
+    fn cluster(&self) -> BoxFuture<'_, ClusterView>;
 
     /// Drains this node: it hands its shards over and gets no new ones. When no shard names it any more, it may be
     /// stopped and removed.
     ///
     /// # Errors
     /// `Invalid` when no other node is up; `Unavailable` when the settings cannot be replicated now.
-    async fn leave_node(&self) -> Result<(), PortError>;
+    fn leave_node(&self) -> PortFuture<'_, ()>;
 
     /// Removes a node from the cluster for good.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` when it is this node, when it is up, when a shard still names it, or when it is the only
     /// holder of some older data and `accepts_loss` is false; `Unavailable`.
-    async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError>;
+    fn remove_node(&self, node: NodeId, accepts_loss: bool) -> PortFuture<'_, ()>;
 
     /// Starts looking for older data that this node should copy, and retries holders that refused a moment ago.
     ///
     /// # Errors
     /// `Unavailable` when the node is stopping.
-    async fn repair(&self) -> Result<(), PortError>;
+    fn repair(&self) -> PortFuture<'_, ()>;
 
     /// Gives up the traces of this node's missing or destroyed blocks that no other node and no archive has.
     ///
     /// # Errors
     /// `Unavailable`.
-    async fn give_up_lost_blocks(&self, author: &Author) -> Result<(), PortError>;
+    fn give_up_lost_blocks<'a>(&'a self, author: &'a Author) -> PortFuture<'a, ()>;
 
     /// Creates a token with which nodes can join for a day.
     ///
     /// # Errors
     /// `Invalid` when too many are valid; `Unavailable`.
-    async fn create_join_token(&self) -> Result<NewJoinToken, PortError>;
+    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken>;
 
     /// Confirms the clock of this node, which ends the pause of expiry on all nodes whose clocks agree with it.
     ///
     /// # Errors
     /// `Invalid` with the code `clock` if most nodes have another time, and with `loss` unless the loss is accepted.
-    async fn resume_expiry(&self, author: &Author, accepts_loss: bool) -> Result<(), PortError>;
+    fn resume_expiry<'a>(&'a self, author: &'a Author, accepts_loss: bool) -> PortFuture<'a, ()>;
 
     /// Writes kept traces to blocks and the index immediately, without waiting for full pages, and saves the counts.
     ///
     /// # Errors
     /// `Unavailable` when the disk fails.
-    async fn flush(&self) -> Result<(), PortError>;
+    fn flush(&self) -> PortFuture<'_, ()>;
 }
 
 impl dyn Admin {

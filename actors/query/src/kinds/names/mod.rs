@@ -5,9 +5,9 @@ mod set;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::{LIST_IS_CUT, Name, NamesAnswer, NamesRequest, Receipt};
 use spandrel_runtime::wire::query_answer::Answer;
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use self::message::{decode_names, encode_names_request};
 use self::set::{NameSet, merge_names};
-use crate::coordinator::{ClusterQuery, Coordinator, Holders, Peer, PeerError, WRONG_ANSWER};
-use crate::coverage::{Part, Times};
+use crate::coordinator::{ClusterQuery, Coordinator, Holders, Peer, PeerFuture, WRONG_ANSWER};
+use crate::coverage::Times;
 use crate::limits::{BULK_RESULTS, MAX_PEER_NAMES};
 use crate::store::{Reading, Store};
 
@@ -54,7 +54,6 @@ impl Coordinator {
     }
 }
 
-#[async_trait]
 impl Reading for NamesRequest {
     type Value = FoundNames;
 
@@ -66,25 +65,28 @@ impl Reading for NamesRequest {
         (self.from, self.to)
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let names = store
-            .names(self, NameSet::new(&self.kind, self.limit))
-            .await?;
-        Ok((names.into_names(), false))
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let names = store
+                .names(self, NameSet::new(&self.kind, self.limit))
+                .await?;
+            Ok((names.into_names(), false))
+        })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for NamesRequest {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let class = match self.limit {
-            BULK_RESULTS.. => LinkClass::Bulk,
-            _ => LinkClass::Control,
-        };
-        let question = Question::Names(encode_names_request(self, &peer.share.part));
-        let Answer::Names(answer) = peer.call(class, question).await? else {
-            return Err(WRONG_ANSWER);
-        };
-        Ok(decode_names(answer, self)?)
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let class = match self.limit {
+                BULK_RESULTS.. => LinkClass::Bulk,
+                _ => LinkClass::Control,
+            };
+            let question = Question::Names(encode_names_request(self, &peer.share.part));
+            let Answer::Names(answer) = peer.call(class, question).await? else {
+                return Err(WRONG_ANSWER);
+            };
+            Ok(decode_names(answer, self)?)
+        })
     }
 }

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use spandrel_link::LinkClass;
-use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
     FoundTrace, MissingPart, Receipt, SearchOrder, SearchRequest, add_missing,
@@ -20,7 +19,7 @@ use super::fetched::{NOT_FETCHED, judge_all};
 use super::merge::least_reached;
 use super::page::{FoundPage, Reached};
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, Peer, PeerFuture, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
@@ -49,7 +48,6 @@ impl<'a> Continuing<'a> {
     }
 }
 
-#[async_trait]
 impl Reading for Continuing<'_> {
     type Value = LatestStarts;
 
@@ -61,48 +59,51 @@ impl Reading for Continuing<'_> {
         (self.from, ALL_TIMES.1)
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let named = match () {
-            () if store.is_local() => store.divided(self.wanted).await,
-            // Different nodes may read the archives of one trace.
-            () if self.wanted.is_of_series => store.divided_in_archives().await,
-            () => Ok(LatestStarts::new()),
-        };
-        Ok(store.tolerate(named, &store.starts)?.unwrap_or_default())
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let named = match () {
+                () if store.is_local() => store.divided(self.wanted).await,
+                // Different nodes may read the archives of one trace.
+                () if self.wanted.is_of_series => store.divided_in_archives().await,
+                () => Ok(LatestStarts::new()),
+            };
+            Ok(store.tolerate(named, &store.starts)?.unwrap_or_default())
+        })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for Continuing<'_> {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let question = ContinuedQuestion {
-            part: Some(encode_part(&peer.share.part)),
-            from: self.from.0,
-            include_dropped: self.wanted.include_dropped,
-            checked_to: self.wanted.checked_to.0,
-            is_of_series: self.wanted.is_of_series,
-        };
-        match peer
-            .call(LinkClass::Bulk, Question::Continued(question))
-            .await
-        {
-            Ok(Answer::Continued(answer)) => Ok(Part {
-                damage: answer
-                    .is_cut
-                    .then(|| missing_part(peer.node, self.range(), NOT_FETCHED)),
-                ..Part::of(
-                    decode_ids(&answer.ids)?
-                        .into_iter()
-                        .zip(answer.starts.into_iter().map(UnixNanos))
-                        .collect(),
-                    Receipt {
-                        may_lack_drops: answer.may_lack_drops,
-                        ..Receipt::default()
-                    },
-                )
-            }),
-            other => other.and(Err(WRONG_ANSWER)),
-        }
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let question = ContinuedQuestion {
+                part: Some(encode_part(&peer.share.part)),
+                from: self.from.0,
+                include_dropped: self.wanted.include_dropped,
+                checked_to: self.wanted.checked_to.0,
+                is_of_series: self.wanted.is_of_series,
+            };
+            match peer
+                .call(LinkClass::Bulk, Question::Continued(question))
+                .await
+            {
+                Ok(Answer::Continued(answer)) => Ok(Part {
+                    damage: answer
+                        .is_cut
+                        .then(|| missing_part(peer.node, self.range(), NOT_FETCHED)),
+                    ..Part::of(
+                        decode_ids(&answer.ids)?
+                            .into_iter()
+                            .zip(answer.starts.into_iter().map(UnixNanos))
+                            .collect(),
+                        Receipt {
+                            may_lack_drops: answer.may_lack_drops,
+                            ..Receipt::default()
+                        },
+                    )
+                }),
+                other => other.and(Err(WRONG_ANSWER)),
+            }
+        })
     }
 }
 

@@ -16,10 +16,10 @@ pub(crate) mod verify;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures_util::future::join;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{ShardId, TenantId, TraceId};
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
@@ -35,9 +35,9 @@ use self::merge::{Found, Version, least_reached, merge_page};
 use self::message::{decode_search, encode_question};
 use self::page::{FoundPage, Reached, fill_page};
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, Peer, PeerFuture, Reply, WRONG_ANSWER,
 };
-use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Part, Times, missing_part};
+use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Times, missing_part};
 use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES};
 use crate::store::{Reading, Store};
 
@@ -61,7 +61,6 @@ impl SearchRound {
     }
 }
 
-#[async_trait]
 impl Reading for SearchRound {
     type Value = FoundPage;
 
@@ -73,27 +72,30 @@ impl Reading for SearchRound {
         (self.request.filter.from, self.request.filter.to)
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        store.await_lists().await;
-        fill_page(store, self).await
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move {
+            store.await_lists().await;
+            fill_page(store, self).await
+        })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for SearchRound {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let request = &self.request;
-        let class = match (request.spans_per_set, request.limit) {
-            (0, ..BULK_RESULTS) => LinkClass::Control,
-            _ => LinkClass::Bulk,
-        };
-        match peer
-            .call(class, encode_question(request, &peer.share.part))
-            .await?
-        {
-            Answer::Search(answer) => Ok(decode_search(answer, &request.filter)?),
-            _ => Err(WRONG_ANSWER),
-        }
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let request = &self.request;
+            let class = match (request.spans_per_set, request.limit) {
+                (0, ..BULK_RESULTS) => LinkClass::Control,
+                _ => LinkClass::Bulk,
+            };
+            match peer
+                .call(class, encode_question(request, &peer.share.part))
+                .await?
+            {
+                Answer::Search(answer) => Ok(decode_search(answer, &request.filter)?),
+                _ => Err(WRONG_ANSWER),
+            }
+        })
     }
 
     fn after(&self, replies: &[Reply<FoundPage>]) -> Option<Self> {

@@ -11,9 +11,9 @@ pub(crate) mod sums;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::add_missing;
@@ -186,7 +186,6 @@ pub(crate) struct Summing<'a> {
     pub(crate) judged: &'a BTreeSet<TraceId>,
 }
 
-#[async_trait]
 impl Reading for Summing<'_> {
     type Value = Sums;
 
@@ -198,8 +197,8 @@ impl Reading for Summing<'_> {
         range_of(self.request)
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        self.count_in(store).await
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(self.count_in(store))
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use spandrel_link::{LinkClass, LinkError};
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::TraceId;
 use spandrel_model::ports::TraceReader;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -18,65 +18,65 @@ use super::message::{
     CellsRequest, OpenedSums, decode_series, decode_sums, encode_series_request, encode_sums,
 };
 use super::sums::Sums;
-use crate::coordinator::{ClusterQuery, Peer, PeerError, RemoteReader, WRONG_ANSWER};
-use crate::coverage::Part;
+use crate::coordinator::{ClusterQuery, Peer, PeerError, PeerFuture, RemoteReader, WRONG_ANSWER};
 use crate::limits::TRACE_PIECE_BYTES;
 use crate::message::{Chunks, malformed};
 use crate::paid::Paid;
 
-#[async_trait]
 impl ClusterQuery for Summing<'_> {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let (shared, share) = (&peer.coordinator.local().shared, &peer.share);
-        let asked = CellsRequest {
-            request: self.request.clone(),
-            judged: self.judged.clone(),
-            cells: share.cells.clone().unwrap_or_default(),
-            // Random and not zero. It keeps a node that has restarted from returning pieces of other sums.
-            ticket: TraceId((u128::from(shared.env.random_number()) << 64 | 1).to_be_bytes()),
-            sharers: share.sharers,
-            applied_index: share.applied_index,
-        };
-        let Answer::Series(answer) = peer
-            .call(
-                LinkClass::Bulk,
-                Question::Series(encode_series_request(&asked)),
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let (shared, share) = (&peer.coordinator.local().shared, &peer.share);
+            let asked = CellsRequest {
+                request: self.request.clone(),
+                judged: self.judged.clone(),
+                cells: share.cells.clone().unwrap_or_default(),
+                // Random and not zero. It keeps a node that has restarted from returning pieces of other sums.
+                ticket: TraceId((u128::from(shared.env.random_number()) << 64 | 1).to_be_bytes()),
+                sharers: share.sharers,
+                applied_index: share.applied_index,
+            };
+            let Answer::Series(answer) = peer
+                .call(
+                    LinkClass::Bulk,
+                    Question::Series(encode_series_request(&asked)),
+                )
+                .await?
+            else {
+                return Err(WRONG_ANSWER);
+            };
+            let (opened, part) = decode_series(answer, self.request)?.replace(());
+            let memory = Paid::for_scan(shared, opened.bytes)?;
+            let pulled = timeout_at(
+                peer.deadline,
+                pull(
+                    RemoteReader::new(peer, asked.ticket, opened.reader, opened.first),
+                    opened.bytes,
+                ),
             )
-            .await?
-        else {
-            return Err(WRONG_ANSWER);
-        };
-        let (opened, part) = decode_series(answer, self.request)?.replace(());
-        let memory = Paid::for_scan(shared, opened.bytes)?;
-        let pulled = timeout_at(
-            peer.deadline,
-            pull(
-                RemoteReader::new(peer, asked.ticket, opened.reader, opened.first),
-                opened.bytes,
-            ),
-        )
-        .await;
-        let bytes = pulled.map_err(|_| LinkError::NoAnswer {
-            to: peer.node,
-            reason: "its sums did not arrive in time".to_owned(),
-        })??;
-        let mut sums = Sums {
-            accumulators: Vec::new(),
-            is_weighted: opened.is_weighted,
-            may_overcount: opened.may_overcount,
-            is_journal_sampled: opened.is_journal_sampled,
-            skipped_spans: opened.skipped_spans,
-            memory: Paid::for_scan(shared, 0)?,
-        };
-        let decode = move || {
-            let _memory = memory;
-            for decoded in decode_sums(bytes, &asked.request)? {
-                sums.accumulators.push(decoded?);
-                sums.pay()?;
-            }
-            Ok(part.with(sums))
-        };
-        shared.compute(Stage::Query, opened.bytes, decode).await
+            .await;
+            let bytes = pulled.map_err(|_| LinkError::NoAnswer {
+                to: peer.node,
+                reason: "its sums did not arrive in time".to_owned(),
+            })??;
+            let mut sums = Sums {
+                accumulators: Vec::new(),
+                is_weighted: opened.is_weighted,
+                may_overcount: opened.may_overcount,
+                is_journal_sampled: opened.is_journal_sampled,
+                skipped_spans: opened.skipped_spans,
+                memory: Paid::for_scan(shared, 0)?,
+            };
+            let decode = move || {
+                let _memory = memory;
+                for decoded in decode_sums(bytes, &asked.request)? {
+                    sums.accumulators.push(decoded?);
+                    sums.pay()?;
+                }
+                Ok(part.with(sums))
+            };
+            shared.compute(Stage::Query, opened.bytes, decode).await
+        })
     }
 }
 
@@ -98,11 +98,12 @@ struct SumsReader {
     _memory: Paid,
 }
 
-#[async_trait]
 impl TraceReader for SumsReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        let piece = self.rest.split_to(self.rest.len().min(TRACE_PIECE_BYTES));
-        Ok((!piece.is_empty()).then_some(piece))
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let piece = self.rest.split_to(self.rest.len().min(TRACE_PIECE_BYTES));
+            Ok((!piece.is_empty()).then_some(piece))
+        })
     }
 }
 

@@ -11,9 +11,9 @@ mod unverified;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
 use spandrel_model::search::{MissingPart, Receipt, TraceState, add_missing};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
@@ -25,8 +25,8 @@ use tokio::time::Instant;
 use self::message::{decode_survey, encode_survey_request};
 use self::tally::count_in;
 use super::search::continued::ContinuedTraces;
-use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerError, WRONG_ANSWER};
-use crate::coverage::{Gap, Part, Times};
+use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerFuture, WRONG_ANSWER};
+use crate::coverage::{Gap, Times};
 use crate::limits::MAX_LISTED_TRACES;
 use crate::store::{Reading, Store};
 
@@ -132,7 +132,6 @@ pub(crate) struct Counting<'a> {
     pub(crate) judged: &'a BTreeSet<TraceId>,
 }
 
-#[async_trait]
 impl Reading for Counting<'_> {
     type Value = Survey;
 
@@ -144,24 +143,25 @@ impl Reading for Counting<'_> {
         (self.request.filter.from, self.request.filter.to)
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        count_in(store, self.request, self.judged).await
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move { count_in(store, self.request, self.judged).await })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for Counting<'_> {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let cells = peer.share.cells.clone().unwrap_or_default();
-        let question = Question::Survey(encode_survey_request(
-            self,
-            &cells,
-            peer.share.applied_index,
-        ));
-        match peer.call(LinkClass::Bulk, question).await? {
-            Answer::Survey(answer) => Ok(decode_survey(answer, self.request)?),
-            _ => Err(WRONG_ANSWER),
-        }
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let cells = peer.share.cells.clone().unwrap_or_default();
+            let question = Question::Survey(encode_survey_request(
+                self,
+                &cells,
+                peer.share.applied_index,
+            ));
+            match peer.call(LinkClass::Bulk, question).await? {
+                Answer::Survey(answer) => Ok(decode_survey(answer, self.request)?),
+                _ => Err(WRONG_ANSWER),
+            }
+        })
     }
 }
 

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_link::LinkClass;
-use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Lsn, NodeId, ShardId, TenantId, Term, TraceId};
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::search::{MissingPart, Receipt, TraceState};
@@ -23,7 +22,7 @@ use tokio::time::Instant;
 
 use super::{Fetch, Marks};
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, Scattered, WRONG_ANSWER, lookup_deadline,
+    ClusterQuery, Coordinator, Holders, Peer, PeerFuture, Scattered, WRONG_ANSWER, lookup_deadline,
 };
 use crate::coverage::{ALL_TIMES, Gap, Part, Times, missing_part};
 use crate::limits::{EARLIER_FETCHES_AT_ONCE, EARLIER_PARTS_MS};
@@ -47,7 +46,6 @@ pub(crate) struct Known {
     pub(crate) lacking_terms: Option<Vec<Term>>,
 }
 
-#[async_trait]
 impl Reading for StoredAmong<'_> {
     type Value = Known;
 
@@ -59,49 +57,54 @@ impl Reading for StoredAmong<'_> {
         ALL_TIMES
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let (ids, last) = (
-            self.traces.to_vec(),
-            self.drops_up_to.filter(|_| store.is_local()),
-        );
-        let known = store
-            .step(move |store| {
-                Ok(Known {
-                    dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
-                    lacking_terms: last
-                        .and(ids.first())
-                        .map(|id| store.port.lacking_terms(store.shard(*id))),
-                    stored: store.stored_among(ids)?,
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let (ids, last) = (
+                self.traces.to_vec(),
+                self.drops_up_to.filter(|_| store.is_local()),
+            );
+            let known = store
+                .step(move |store| {
+                    Ok(Known {
+                        dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
+                        lacking_terms: last
+                            .and(ids.first())
+                            .map(|id| store.port.lacking_terms(store.shard(*id))),
+                        stored: store.stored_among(ids)?,
+                    })
                 })
-            })
-            .await;
-        Ok(store.tolerate(known, &store.starts)?.unwrap_or_default())
+                .await;
+            Ok(store.tolerate(known, &store.starts)?.unwrap_or_default())
+        })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for StoredAmong<'_> {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let question = Question::Stored(TraceIds {
-            ids: encode_ids(self.traces),
-            drops_up_to: self.drops_up_to.map(|lsn| lsn.0),
-        });
-        match peer.call(LinkClass::Bulk, question).await {
-            Ok(Answer::Stored(answer)) => Ok(Part {
-                damage: answer
-                    .lacks_blocks
-                    .then(|| missing_part(peer.node, ALL_TIMES, Gap::Damaged)),
-                ..Part::of(
-                    Known {
-                        stored: decode_ids(&answer.ids)?,
-                        dropped: decode_ids(&answer.dropped)?,
-                        lacking_terms: Some(answer.lacking_terms.into_iter().map(Term).collect()),
-                    },
-                    Receipt::default(),
-                )
-            }),
-            other => other.and(Err(WRONG_ANSWER)),
-        }
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let question = Question::Stored(TraceIds {
+                ids: encode_ids(self.traces),
+                drops_up_to: self.drops_up_to.map(|lsn| lsn.0),
+            });
+            match peer.call(LinkClass::Bulk, question).await {
+                Ok(Answer::Stored(answer)) => Ok(Part {
+                    damage: answer
+                        .lacks_blocks
+                        .then(|| missing_part(peer.node, ALL_TIMES, Gap::Damaged)),
+                    ..Part::of(
+                        Known {
+                            stored: decode_ids(&answer.ids)?,
+                            dropped: decode_ids(&answer.dropped)?,
+                            lacking_terms: Some(
+                                answer.lacking_terms.into_iter().map(Term).collect(),
+                            ),
+                        },
+                        Receipt::default(),
+                    )
+                }),
+                other => other.and(Err(WRONG_ANSWER)),
+            }
+        })
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::NodeId;
 use spandrel_model::otlp::{RawSpan, visit_spans, with_sampling_threshold};
 use spandrel_model::policy::Upstream;
@@ -194,23 +194,24 @@ impl MergedReader {
     }
 }
 
-#[async_trait]
 impl TraceReader for MergedReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        self.pieces.pause_if_ready().await;
-        while !self.pieces.has_piece() {
-            if !self.sources.is_empty() {
-                self.read_piece().await?;
-            } else if self.unsent.is_empty() {
-                return Ok(self.pieces.rest());
-            } else {
-                Box::pin(self.begin_second_pass()).await?;
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            self.pieces.pause_if_ready().await;
+            while !self.pieces.has_piece() {
+                if !self.sources.is_empty() {
+                    self.read_piece().await?;
+                } else if self.unsent.is_empty() {
+                    return Ok(self.pieces.rest());
+                } else {
+                    Box::pin(self.begin_second_pass()).await?;
+                }
             }
-        }
-        Ok(self.pieces.next())
+            Ok(self.pieces.next())
+        })
     }
 
-    async fn count(&mut self) -> Result<Option<u32>, PortError> {
-        self.read_ahead().await.map(Some)
+    fn count(&mut self) -> PortFuture<'_, Option<u32>> {
+        Box::pin(async move { self.read_ahead().await.map(Some) })
     }
 }

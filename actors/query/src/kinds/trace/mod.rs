@@ -10,9 +10,9 @@ pub(crate) mod promote;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::ports::{TraceAbsence, TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt};
@@ -28,7 +28,7 @@ use self::parts::{
     overrule_outdated_decisions, removed_journal, unread_journals,
 };
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, RemoteReader, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, Peer, PeerFuture, RemoteReader, WRONG_ANSWER,
     lookup_deadline,
 };
 use crate::coverage::{ALL_TIMES, Part, Times};
@@ -63,7 +63,6 @@ pub(crate) enum Marks {
     None,
 }
 
-#[async_trait]
 impl Reading for Fetch {
     type Value = TracePart;
 
@@ -75,45 +74,48 @@ impl Reading for Fetch {
         ALL_TIMES
     }
 
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        store.look_up(self.trace_id, self.before).await
+    fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
+        Box::pin(async move { store.look_up(self.trace_id, self.before).await })
     }
 }
 
-#[async_trait]
 impl ClusterQuery for Fetch {
-    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
-        let question = Question::Open(OpenTrace {
-            part: Some(encode_part(&peer.share.part)),
-            trace_id: self.trace_id.0.to_vec().into(),
-            before: self.before.map(|lsn| lsn.0),
-        });
-        let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
-            return Err(WRONG_ANSWER);
-        };
-        let found = match decode_trace(answer)? {
-            OpenedTrace::Absent(absence) => return Ok(Part::of(Err(absence), Receipt::default())),
-            OpenedTrace::Found(found) => found,
-        };
-        let damage = found.missing.into_iter().reduce(|all, other| MissingPart {
-            from: all.from.min(other.from),
-            to: all.to.max(other.to),
-            reason: format!("{}; {}", all.reason, other.reason),
-            ..all
-        });
-        let found = FoundPart {
-            head: found.head,
-            has_spans: !found.first.bytes.is_empty() || !found.first.last,
-            reader: Box::new(RemoteReader::new(
-                peer,
-                self.trace_id,
-                found.reader,
-                found.first,
-            )),
-        };
-        Ok(Part {
-            damage,
-            ..Part::of(Ok(found), Receipt::default())
+    fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
+        Box::pin(async move {
+            let question = Question::Open(OpenTrace {
+                part: Some(encode_part(&peer.share.part)),
+                trace_id: self.trace_id.0.to_vec().into(),
+                before: self.before.map(|lsn| lsn.0),
+            });
+            let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
+                return Err(WRONG_ANSWER);
+            };
+            let found = match decode_trace(answer)? {
+                OpenedTrace::Absent(absence) => {
+                    return Ok(Part::of(Err(absence), Receipt::default()));
+                }
+                OpenedTrace::Found(found) => found,
+            };
+            let damage = found.missing.into_iter().reduce(|all, other| MissingPart {
+                from: all.from.min(other.from),
+                to: all.to.max(other.to),
+                reason: format!("{}; {}", all.reason, other.reason),
+                ..all
+            });
+            let found = FoundPart {
+                head: found.head,
+                has_spans: !found.first.bytes.is_empty() || !found.first.last,
+                reader: Box::new(RemoteReader::new(
+                    peer,
+                    self.trace_id,
+                    found.reader,
+                    found.first,
+                )),
+            };
+            Ok(Part {
+                damage,
+                ..Part::of(Ok(found), Receipt::default())
+            })
         })
     }
 }

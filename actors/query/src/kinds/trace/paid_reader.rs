@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use spandrel_model::credit::Credit;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup, TraceReader};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -113,19 +113,22 @@ fn is_full(piece: &Piece) -> bool {
     matches!(piece, Ok(Some(bytes)) if bytes.len() >= TRACE_PIECE_BYTES)
 }
 
-#[async_trait]
 impl TraceReader for PaidReader {
-    async fn next(&mut self) -> Piece {
-        match self.first.take() {
-            Some(first) => first,
-            None => self.rest.next().await,
-        }
+    fn next(&mut self) -> BoxFuture<'_, Piece> {
+        Box::pin(async move {
+            match self.first.take() {
+                Some(first) => first,
+                None => self.rest.next().await,
+            }
+        })
     }
 
-    async fn count(&mut self) -> Result<Option<u32>, PortError> {
-        match &self.first {
-            Some(Err(error)) => Err(error.clone()),
-            _ => self.rest.count().await,
-        }
+    fn count(&mut self) -> PortFuture<'_, Option<u32>> {
+        Box::pin(async move {
+            match &self.first {
+                Some(Err(error)) => Err(error.clone()),
+                _ => self.rest.count().await,
+            }
+        })
     }
 }

@@ -352,8 +352,8 @@ pub(crate) fn overrule_outdated_decisions(
 
 #[cfg(test)]
 mod tests {
-    use async_trait::async_trait;
     use bytes::Bytes;
+    use spandrel_model::future::PortFuture;
     use spandrel_model::ports::TraceReader;
     use spandrel_model::search::TraceState::{Dropped, Kept, Open};
     use spandrel_model::verdict::{Trigger, Verdict};
@@ -362,10 +362,9 @@ mod tests {
 
     struct NoSpans;
 
-    #[async_trait]
     impl TraceReader for NoSpans {
-        async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-            Ok(None)
+        fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+            Box::pin(async move { Ok(None) })
         }
     }
 

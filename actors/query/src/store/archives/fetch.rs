@@ -4,12 +4,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use futures_util::future::join;
 use hashbrown::HashSet;
-use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{Lsn, TraceId};
 use spandrel_model::ports::{TraceExtent, TraceReader};
 use spandrel_model::search::TraceState;
@@ -48,11 +47,12 @@ struct ArchivedTrace {
     has_gaps: bool,
 }
 
-#[async_trait]
 impl TraceReader for Task<ArchivedTrace> {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        let piece = self.step(|trace, _| Ok(trace.piece()?)).await;
-        piece.map_err(storage_error)
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let piece = self.step(|trace, _| Ok(trace.piece()?)).await;
+            piece.map_err(storage_error)
+        })
     }
 }
 

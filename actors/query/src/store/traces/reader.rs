@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_model::error::PortError;
+use spandrel_model::future::PortFuture;
 use spandrel_model::ids::Lsn;
 use spandrel_model::otlp::RawContext;
 use spandrel_model::ports::TraceReader;
@@ -47,14 +47,15 @@ impl LocalReader {
     }
 }
 
-#[async_trait]
 impl TraceReader for LocalReader {
-    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-        let piece = self
-            .0
-            .step(|progress, store| Ok(progress.piece(store)))
-            .await;
-        piece.map_err(storage_error)?
+    fn next(&mut self) -> PortFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let piece = self
+                .0
+                .step(|progress, store| Ok(progress.piece(store)))
+                .await;
+            piece.map_err(storage_error)?
+        })
     }
 }
 

@@ -4,10 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-
 use super::{AccessMode, MalformedToken, Right, Role, SignIn, User};
 use crate::error::PortError;
+use crate::future::{BoxFuture, PortFuture};
 use crate::ids::{NodeId, TenantId, UnixNanos};
 
 /// The sender of a request, as a listener sees it.
@@ -144,14 +143,13 @@ pub struct AuditView {
 }
 
 /// Decides about requests, and manages tokens.
-#[async_trait]
 pub trait Access: Send + Sync {
     /// Decides whether a request is accepted.
     ///
     /// # Errors
     /// `Unauthenticated` when it needs a valid token; `Forbidden` when its token does not give the right, or belongs to
     /// another tenant; `Unavailable` when its token is not known here, and this node cannot reach the cluster.
-    async fn authorize(&self, right: Right, caller: Caller<'_>) -> Result<Permit, PortError>;
+    fn authorize<'a>(&'a self, right: Right, caller: Caller<'a>) -> PortFuture<'a, Permit>;
 
     /// Decides whether an accepted request may name a tenant. The answer does not tell whether that tenant exists.
     ///
@@ -176,27 +174,27 @@ pub trait Access: Send + Sync {
     fn mode(&self) -> AccessMode;
 
     /// The access mode, and everyone who comes without a token.
-    async fn access(&self) -> AccessView;
+    fn access(&self) -> BoxFuture<'_, AccessView>;
 
     /// The tokens, by name.
-    async fn tokens(&self) -> Vec<TokenView>;
+    fn tokens(&self) -> BoxFuture<'_, Vec<TokenView>>;
 
     /// Creates a token.
     ///
     /// # Errors
     /// `Invalid` for an unknown tenant or a name that is too long, or when there are too many; `Unavailable`.
-    async fn create_token(
-        &self,
-        author: &Author,
+    fn create_token<'a>(
+        &'a self,
+        author: &'a Author,
         request: NewTokenRequest,
-    ) -> Result<NewToken, PortError>;
+    ) -> PortFuture<'a, NewToken>;
 
     /// Makes a token invalid.
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`.
-    async fn revoke_token(&self, author: &Author, id: &str) -> Result<(), PortError>;
+    fn revoke_token<'a>(&'a self, author: &'a Author, id: &'a str) -> PortFuture<'a, ()>;
 
     /// The changes of settings since an instant, the newest first.
-    async fn audit(&self, since: UnixNanos) -> Vec<AuditView>;
+    fn audit(&self, since: UnixNanos) -> BoxFuture<'_, Vec<AuditView>>;
 }

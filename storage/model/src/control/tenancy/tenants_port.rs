@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{
     AllowedSamplers, Author, DeletionView, ErasureView, Limit, LimitsChange, LimitsFile, Origin,
     SamplingGoals, Setting,
 };
-use crate::error::PortError;
+use crate::future::{BoxFuture, PortFuture};
 use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 
 /// How far a change of limits may go.
@@ -115,72 +114,71 @@ pub struct SamplingView {
 }
 
 /// Shows and changes the limits of tenants.
-#[async_trait]
 pub trait Tenants: Send + Sync {
     /// Describes a tenant.
     ///
     /// # Errors
     /// `NotFound`.
-    async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError>;
+    fn tenant<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, TenantView>;
 
     /// Says which attribute keys of a tenant the nodes index.
     ///
     /// # Errors
     /// `NotFound`.
-    async fn keys(&self, tenant: &TenantId) -> Result<KeysView, PortError>;
+    fn keys<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, KeysView>;
 
     /// Sets and removes limits of a tenant by their names.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` with the rule that a name or a value breaks, or as [`Self::apply_limits`]; `Unavailable`.
-    async fn set_limits(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
-        set: &[(String, String)],
-        unset: &[String],
+    fn set_limits<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        set: &'a [(String, String)],
+        unset: &'a [String],
         consent: Consent,
-    ) -> Result<AppliedChange, PortError>;
+    ) -> PortFuture<'a, AppliedChange>;
 
     /// Replaces the limits of the tiers and tenants in a file, and returns the differences. Creates tenants that are
     /// unknown. A dry run changes nothing, and neither does a file with a fault.
     ///
     /// # Errors
     /// `Invalid` for a tier that does not exist, and with the code `loss` for a change beyond the consent; `Unavailable`.
-    async fn apply_limits(
-        &self,
-        author: &Author,
+    fn apply_limits<'a>(
+        &'a self,
+        author: &'a Author,
         file: LimitsFile,
         consent: Consent,
-    ) -> Result<AppliedChange, PortError>;
+    ) -> PortFuture<'a, AppliedChange>;
 
     /// Deletes a tenant with its traces and settings. A tenant that is deleted already stays as it is.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` for `default`, and with the code `loss` unless the loss is accepted; `Unavailable`.
-    async fn delete(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
+    fn delete<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
         accepts_loss: bool,
-    ) -> Result<(), PortError>;
+    ) -> PortFuture<'a, ()>;
 
     /// The progress of a tenant's last deletion.
     ///
     /// # Errors
     /// `NotFound`.
-    async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError>;
+    fn deletion<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, DeletionView>;
 
     /// Hides traces of a tenant, and has all nodes and the store remove them. That also checks the traces of earlier calls.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` for too many traces or a store that is only read; `Unavailable`, also while a node is older.
-    async fn erase(
-        &self,
-        author: &Author,
-        tenant: &TenantId,
-        traces: &[TraceId],
-    ) -> Result<(), PortError>;
+    fn erase<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        traces: &'a [TraceId],
+    ) -> PortFuture<'a, ()>;
 
     /// The progress of the last erasure.
     fn erasure(&self) -> ErasureView;
@@ -193,5 +191,5 @@ pub trait Tenants: Send + Sync {
     fn first_with_traces(&self, tenants: &[TenantId]) -> Option<TenantId>;
 
     /// The limits of all tiers and tenants that have some.
-    async fn limits(&self) -> LimitsFile;
+    fn limits(&self) -> BoxFuture<'_, LimitsFile>;
 }

@@ -3,29 +3,27 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::PolicySet;
 use super::decide::leaf::{LeafTest, ValueTest};
-use crate::error::PortError;
+use crate::future::PortFuture;
 use crate::ids::{TenantId, TraceId, UnixNanos};
 use crate::limits::{DRY_RUN_EXAMPLES, KEY_TABLE_BYTES, MAX_REGEX_BYTES, PAID_CONTEXTS};
 use crate::search::Receipt;
 
 /// Replays the journals of the cluster under another policy.
-#[async_trait]
 pub trait DryRuns: Send + Sync {
     /// Compares the recorded verdicts with those of a file, and changes nothing. `progress` gets the part of the work
     /// that is done, 0 to 1, several times a second. Dropping the future ends the work on all nodes.
     ///
     /// # Errors
     /// `Unavailable` when a node is short of memory or has too many dry runs; `Timeout` when it takes too long.
-    async fn run(
-        &self,
+    fn run<'a>(
+        &'a self,
         request: DryRunRequest,
-        progress: &(dyn Fn(f64) + Send + Sync),
-    ) -> Result<DryRunAnswer, PortError>;
+        progress: &'a (dyn Fn(f64) + Send + Sync),
+    ) -> PortFuture<'a, DryRunAnswer>;
 }
 
 /// A file to try on the traces of a tenant.
