@@ -403,7 +403,7 @@ pub fn describe_metrics() {
     }
     describe_counter!(
         "spandrel_spans_changed_total",
-        "Changes of spans by limits and attribute rules"
+        "Changes of spans by limits, attribute rules and the built-in rules for credentials"
     );
     for reason in ChangeReason::ALL {
         counter!("spandrel_spans_changed_total", "reason" => reason.as_str()).increment(0);

@@ -22,7 +22,7 @@ from nodes import DEADLINE_SECONDS, Client, Json, Node
 
 TENANTS = ("shop", "bank")
 POLICY = "decision: {idle: 2s}\npolicies:\n  - {name: errors, type: status_code, status_codes: [ERROR]}\n"
-RULES = "- {key: password, do: drop}\n"
+RULES = "- {key: user.note, do: drop}\n"
 # More than the entries after which Raft takes a snapshot.
 CHANGES = 520
 MOST_SECONDS = 15
@@ -31,7 +31,7 @@ MOST_SECONDS = 15
 def request(tenant: str, numbers: Iterable[int]) -> Json:
     """Each trace has a root and a child. Every fifth has no error, and so is dropped."""
     def span(number: int, place: int) -> Json:
-        texts = {"order": f"{tenant}-{number:06}", "password": "open sesame"}
+        texts = {"order": f"{tenant}-{number:06}", "user.note": "open sesame"}
         return {
             "traceId": f"{number:032x}", "spanId": f"{place:016x}", "parentSpanId": f"{1:016x}" if place > 1 else "",
             "name": f"step {place}", "kind": place + 1, "status": {"code": 2 if number % 5 else 0},

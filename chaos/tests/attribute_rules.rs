@@ -1,6 +1,6 @@
 //! Attribute rules on a real node: what the commands warn of, and what is stored.
 
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
@@ -18,15 +18,23 @@ const RULES: &str = "
 - {key: 'exception.*', do: drop, tenants: [shpo]}
 - {key: otel.status_description, do: {mask: '\\S+@\\S+'}}";
 
-/// Runs `spandrel SETTING VERB FILE`, which must succeed, and returns its standard error.
-async fn warnings(node: &NodeProcess, command: [&str; 2], file: &str) -> String {
+/// Runs a command, with a file of this text as its last argument.
+async fn run(node: &NodeProcess, command: &[&str], file: Option<&str>) -> Output {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file.yaml");
-    std::fs::write(&path, file).unwrap();
+    std::fs::write(&path, file.unwrap_or_default()).unwrap();
     let addr = format!("http://{}", node.ports().http);
     let mut process = Command::new(node.binary());
-    process.args(command).arg(&path).args(["--addr", &addr]);
-    let output = process.stdin(Stdio::null()).output().await.unwrap();
+    process
+        .args(command)
+        .args(["--addr", &addr])
+        .args(file.map(|_| &path));
+    process.stdin(Stdio::null()).output().await.unwrap()
+}
+
+/// Runs `spandrel SETTING VERB FILE`, which must succeed, and returns its standard error.
+async fn warnings(node: &NodeProcess, command: [&str; 2], file: &str) -> String {
+    let output = run(node, &command, Some(file)).await;
     let warnings = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{command:?}: {warnings}");
     warnings
@@ -38,7 +46,7 @@ fn trace() -> Vec<u8> {
         span_id: vec![1; 8],
         attributes: vec![
             text("user.email", "ann@example.com"),
-            text("http.url", "/orders?ticket=hush&page=3"),
+            text("http.url", "/orders?ticket=hush&page=3&sig=hush"),
         ],
         status: Some(Status {
             code: 2,
@@ -97,7 +105,7 @@ async fn rules_warn_of_mistakes_and_keep_secrets_out() {
         "{stored}"
     );
     assert!(
-        stored.contains("/orders?***&page=3") && stored.contains("no member ***"),
+        stored.contains("/orders?***&page=3&sig=***") && stored.contains("no member ***"),
         "{stored}"
     );
     let metrics = Metrics::read(http).await.unwrap();
@@ -121,7 +129,31 @@ async fn rules_warn_of_mistakes_and_keep_secrets_out() {
         );
     }
 
-    let said = warnings(&node, ["rules", "apply"], "# nothing\n").await;
-    assert!(said.contains("removes all rules"), "{said}");
+    assert_eq!(
+        metrics.sum("spandrel_spans_changed_total", "secret_parameter"),
+        1.0
+    );
+
+    // What `rules show` prints is a file of rules.
+    let shown = run(&node, &["rules", "show"], None).await;
+    let shown = String::from_utf8(shown.stdout).unwrap();
+    assert!(shown.contains("#   secret_sql: "), "{shown}");
+    let tried = run(&node, &["rules", "check", "--recent=9"], Some(&shown)).await;
+    let tried = String::from_utf8(tried.stdout).unwrap();
+    let is_built_in =
+        |row: &str| row.starts_with("built-in secret_parameter") && row.ends_with("url.full");
+    assert!(tried.lines().any(is_built_in), "{tried}");
+
+    // A script that had failed left an empty file, and that file removed all rules.
+    let refused = run(&node, &["rules", "apply"], Some("# nothing\n")).await;
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(
+        !refused.status.success() && said.contains("--i-accept-loss"),
+        "{said}"
+    );
+    let client = node.client().await.unwrap();
+    assert!(client.rules().await.unwrap().yaml.contains("user.email"));
+    let confirmed = run(&node, &["rules", "apply", "--i-accept-loss"], Some("")).await;
+    assert!(confirmed.status.success());
     assert_eq!(warnings(&node, ["rules", "apply"], "").await, "");
 }

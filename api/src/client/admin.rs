@@ -52,9 +52,24 @@ impl Client {
         &self,
         yaml: String,
     ) -> Result<SettingResponse, ClientError> {
-        let version = None;
-        self.post(S::PATH, &ApplySettingRequest { yaml, version })
-            .await
+        self.apply_setting_with::<S>(yaml, false).await
+    }
+
+    /// As [`Self::apply_setting`]. With `accept_loss`, an empty file of rules may remove all rules.
+    ///
+    /// # Errors
+    /// As [`Self::apply_setting`].
+    pub async fn apply_setting_with<S: FileSetting>(
+        &self,
+        yaml: String,
+        accept_loss: bool,
+    ) -> Result<SettingResponse, ClientError> {
+        let body = ApplySettingRequest {
+            yaml,
+            version: None,
+            accept_loss,
+        };
+        self.post(S::PATH, &body).await
     }
 
     /// The policy in force.

@@ -552,13 +552,16 @@ pub struct SettingResponse {
 
 /// `POST` for a setting that is a file, such as `/v1/admin/rules`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct ApplySettingRequest {
     /// The file's text.
     pub yaml: String,
     /// The version that the file replaces. If another one is in force, the request fails with the code `changed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
+    /// Let an empty file of rules remove all rules.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_loss: bool,
 }
 
 pub use self::{ApplyPolicyRequest as ApplyRulesRequest, SettingResponse as RulesResponse};

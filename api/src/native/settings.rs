@@ -83,6 +83,9 @@ async fn store<S: FileSetting>(
     let cluster = admin.settings();
     let update = Update::new(&*cluster, &setting)?;
     check_version(&update, body.version)?;
+    if !body.accept_loss {
+        setting.check_no_loss(&*cluster)?;
+    }
     let warnings = setting.warnings(&*cluster);
     admin.store(&permit.author, update).await?;
     Ok((setting, admin.settings().current(S::KIND), warnings))

@@ -318,6 +318,7 @@ async fn administration_is_for_local_programs_only() {
     assert_eq!(applied.json(), json!({"version": 6, "yaml": rules}));
     for (path, body, code) in [
         ("rules", r#"{"yaml": "- {key: a, do: hide}"}"#, "rules"),
+        ("rules", r#"{"yaml": ""}"#, "loss"),
         ("retention", r#"{"retention": "soon"}"#, "retention"),
         ("retention", r#"{"retention": "2d"}"#, "loss"),
         ("replication", r#"{"replication": 0}"#, "replication"),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use spandrel_chaos::http::Metrics;
 use spandrel_chaos::node_process::NodeProcess;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -111,6 +112,10 @@ async fn answers_agree_with_what_the_recorded_programs_did() {
             tenants.push((tenant, noted.clone()));
         }
     }
+
+    // The programs have no credentials, so the built-in rules must leave their spans alone.
+    let metrics = Metrics::read(node.ports().http).await.unwrap();
+    assert_eq!(metrics.sum("spandrel_spans_changed_total", "secret_"), 0.0);
 
     // Half of a wrong count may look right. So each round begins with a trace that was sent after all others.
     let last = json!([{

@@ -6,7 +6,8 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::edits::RuleEngine;
+use spandrel_model::ids::{TenantId, UnixNanos};
 
 use super::{Batch, Generator, Grouping, Shape, release};
 
@@ -520,4 +521,15 @@ fn new_release_is_slower_and_fails_with_one_provider() {
     assert!(new * 2 > old * 3, "medians of {old} and {new} ns");
     let share = count(&|trace| trace.has_failed) as f64 / traces.len() as f64;
     assert!((0.01..0.03).contains(&share), "{share}");
+}
+
+#[test]
+fn the_built_in_rules_find_no_credential() {
+    let (engine, tenant) = (RuleEngine::default(), TenantId::default());
+    let mut keys = BTreeSet::new();
+    for batch in stream(Grouping::Service, 40).0 {
+        let mut note = |key: &[u8], _| keys.extend([String::from_utf8_lossy(key).into_owned()]);
+        let edited = engine.remove_credentials(&batch.request, &tenant, &mut note);
+        assert!(edited.is_none(), "{keys:?}");
+    }
 }

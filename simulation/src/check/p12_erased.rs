@@ -42,7 +42,7 @@ fn span(world: &World, trace: u8, step: u8) -> Span {
         name: format!("step {step}"),
         start_time_unix_nano: world.now().0,
         end_time_unix_nano: world.now().0 + 1_000,
-        attributes: vec![text("password", note), text("http.route", note)],
+        attributes: vec![text("user.note", note), text("http.route", note)],
         status: (trace < TRACES - 1).then(|| Status {
             code: 2,
             ..Status::default()

@@ -238,7 +238,7 @@ fn a_scan_with_whole_attributes_is_told_from_others() {
 #[test]
 fn rules_warn_of_a_key_that_a_filter_reads() {
     let rules = RulesFile::parse("- {key: user.id, do: drop}").unwrap();
-    let warnings = rules.warnings_in_cluster(&[], &file("{ span.user.id = 1 }"), "");
+    let warnings = rules.warnings_in_cluster(&[], &file("{ span.user.id = 1 }"));
     assert!(
         warnings
             .concat()

@@ -54,7 +54,7 @@ impl RulesInForce {
         })
     }
 
-    /// The request as the rules for a tenant leave it; `None` if none of them can change it.
+    /// The request as the built-in rules and the rules for a tenant leave it; `None` if it stays as it is.
     ///
     /// # Errors
     /// `Unavailable` when this node cannot read the rules, and `Invalid` when they cannot be applied to the request.
@@ -74,12 +74,20 @@ impl RulesInForce {
                 PRESSURE_RETRY_MS,
             ));
         }
-        if !compiled.engine.may_change(tenant) {
-            return Ok(None);
+        let engine = &compiled.engine;
+        let cleaned = engine.remove_credentials(request, tenant, &mut |_, _| {});
+        if !engine.may_change(tenant) {
+            return Ok(cleaned);
         }
+        let request = cleaned.as_ref().map_or(request, |cleaned| &cleaned.request);
         let key = TenantKey::new(&state.tenancy.secret.0, tenant);
-        let edited = compiled.engine.apply(request, tenant, &key, &mut |_, _| {});
-        edited.map_err(|error| PortError::invalid("request", error.to_string()))
+        let edited = engine.apply(request, tenant, &key, &mut |_, _| {});
+        let mut edited =
+            edited.map_err(|error| PortError::invalid("request", error.to_string()))?;
+        if let (Some(edited), Some(cleaned)) = (&mut edited, &cleaned) {
+            edited.changed.merge(&cleaned.changed);
+        }
+        Ok(edited.or(cleaned))
     }
 
     /// The rules that keep keys of a tenant out of the value index. Rules that cannot be read leave nothing out.

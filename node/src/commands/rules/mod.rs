@@ -2,8 +2,7 @@
 
 mod paths;
 
-use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -12,8 +11,9 @@ use prost::Message;
 use serde_json::json;
 use spandrel_api::client::{Client, NamesParameters};
 use spandrel_model::amount::counted;
-use spandrel_model::edits::{IndexRules, RuleEngine, RulesFile, TenantKey};
+use spandrel_model::edits::{BUILT_IN_RULES, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::ChangeReason;
 
 use self::paths::Paths;
 use super::misspelled::warn_of_services;
@@ -29,7 +29,7 @@ const SHOWN_KEYS: usize = 3;
 /// `spandrel rules`.
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
-    /// Print the rules in force
+    /// Print the rules in force, and the built-in rules
     Show(ClientArgs),
     /// Check a rules file, and say what it would change
     Check {
@@ -48,6 +48,9 @@ pub enum RulesCommand {
         /// The file
         #[arg(value_parser = user_path())]
         file: PathBuf,
+        /// Let an empty file remove all rules
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -82,8 +85,12 @@ impl RulesCommand {
 /// A message that names the rule at fault.
 pub async fn run(command: RulesCommand) -> anyhow::Result<()> {
     match command {
-        RulesCommand::Show(client) => setting::show::<RulesFile>(&client).await,
-        RulesCommand::Apply { file, client: args } => apply(&file, &args).await,
+        RulesCommand::Show(client) => show(&client).await,
+        RulesCommand::Apply {
+            file,
+            i_accept_loss,
+            client: args,
+        } => apply(&file, i_accept_loss, &args).await,
         RulesCommand::Check {
             file,
             recent,
@@ -92,15 +99,30 @@ pub async fn run(command: RulesCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn apply(file: &Path, args: &ClientArgs) -> anyhow::Result<()> {
+/// The built-in rules are comments, so that `rules apply` takes the output.
+async fn show(args: &ClientArgs) -> anyhow::Result<()> {
+    let shown = connect(args).await?.rules().await?;
+    let mut text = format!(
+        "# version {}\n{}\n# Built-in rules replace these by ***, unless a rule says `keep`, `hash` or `keyed_hash` for the key:\n",
+        shown.version,
+        shown.yaml.trim_end()
+    );
+    for rule in BUILT_IN_RULES {
+        text += &format!("#   {}: {}\n", rule.as_str(), rule.description());
+    }
+    let mut json = serde_json::to_value(&shown)?;
+    json["builtIn"] = json!(BUILT_IN_RULES.map(ChangeReason::as_str));
+    answer(args, &json, &text)
+}
+
+async fn apply(file: &Path, accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> {
     let (yaml, rules) = setting::read::<RulesFile>(file)?;
     let client = connect(args).await?;
     let before = client.rules().await?.yaml;
-    warn(&warnings_in_cluster(&client, &rules, &before).await?);
-    if rules.removes_all(&before) {
-        anyhow::ensure!(is_confirmed("Remove all rules?")?, "nothing was changed");
-    }
-    let applied = client.apply_rules(yaml).await?;
+    warn(&warnings_in_cluster(&client, &rules).await?);
+    let applied = client
+        .apply_setting_with::<RulesFile>(yaml, accept_loss)
+        .await?;
     let changes = marked_changes(&before, &rules.render());
     let text = format!("{changes}in force as version {}\n", applied.version);
     answer(args, &applied, &text)
@@ -113,7 +135,7 @@ async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow:
         let client = client
             .as_ref()
             .map_err(|error| anyhow::anyhow!("{error}"))?;
-        warn(&warnings_in_cluster(client, &rules, &client.rules().await?.yaml).await?);
+        warn(&warnings_in_cluster(client, &rules).await?);
         anyhow::Ok(())
     };
     // A file can be checked where no node runs.
@@ -144,29 +166,14 @@ async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow:
     answer(args, &trial.json(&rules), &trial.render(&rules))
 }
 
-/// Asks a question on the terminal. A script cannot answer, and means what it says.
-fn is_confirmed(question: &str) -> io::Result<bool> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(true);
-    }
-    eprint!("{question} [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
-}
-
 /// Compares rules with the tenants, the sampling policy and the search index.
-async fn warnings_in_cluster(
-    client: &Client,
-    rules: &RulesFile,
-    replaced: &str,
-) -> anyhow::Result<Vec<String>> {
+async fn warnings_in_cluster(client: &Client, rules: &RulesFile) -> anyhow::Result<Vec<String>> {
     let tenants = client.tenants().await?;
     let tenants: Vec<TenantId> = tenants
         .iter()
         .filter_map(|name| name.parse().ok())
         .collect();
-    let mut warnings = rules.warnings_in_cluster(&tenants, &client.policy().await?.yaml, replaced);
+    let mut warnings = rules.warnings_in_cluster(&tenants, &client.policy().await?.yaml);
     // Listing keys needs a tenant, which a node may require and this command does not have.
     if let Ok(keys) = search_keys(client).await {
         warnings.extend(keys.iter().filter_map(|key| {
@@ -193,6 +200,8 @@ struct Trial {
     spans: usize,
     attributes: u64,
     rules: Vec<Effect>,
+    /// The credentials of the built-in rules, most of which are `***` in stored spans.
+    built_in: BTreeMap<ChangeReason, Effect>,
     /// The attributes that the rules leave.
     left: Paths,
 }
@@ -238,6 +247,14 @@ impl Trial {
         tenant: &TenantId,
         data: &TracesData,
     ) -> anyhow::Result<()> {
+        let request = data.encode_to_vec();
+        engine.remove_credentials(&request, tenant, &mut |key, rule| {
+            let effect = self.built_in.entry(rule).or_default();
+            effect.attributes += 1;
+            effect
+                .keys
+                .insert(String::from_utf8_lossy(key).into_owned());
+        });
         // Only the matches count, not the hashes.
         let key = TenantKey::new(&[0; 32], tenant);
         let mut note = |key: &[u8], rules: &[usize]| {
@@ -251,7 +268,7 @@ impl Trial {
                 }
             }
         };
-        let Some(edited) = engine.apply(&data.encode_to_vec(), tenant, &key, &mut note)? else {
+        let Some(edited) = engine.apply(&request, tenant, &key, &mut note)? else {
             return Ok(());
         };
         // The index sees the keys that the other rules leave.
@@ -267,10 +284,13 @@ impl Trial {
         Ok(())
     }
 
-    /// The rules of the file, each with its effect.
+    /// The rules of the file and the built-in rules that match, each with its effect.
     fn effects<'a>(&'a self, rules: &'a RulesFile) -> impl Iterator<Item = (String, &'a Effect)> {
         let rules = rules.rules.iter().map(ToString::to_string);
-        rules.zip(&self.rules)
+        let built_in = self.built_in.iter();
+        let built_in =
+            built_in.map(|(rule, effect)| (format!("built-in {}", rule.as_str()), effect));
+        rules.zip(&self.rules).chain(built_in)
     }
 
     fn render(&self, rules: &RulesFile) -> String {

@@ -2,15 +2,13 @@
 
 use smallvec::SmallVec;
 
-use super::Edit;
 use super::engine::EditError;
-use super::message::{copy_fields, has_key, merged, put_nested, text_of, written};
+use super::message::{copy_fields, has_key, merged, put_mark, put_nested, text_of};
 use super::treatment::Origin;
 use super::values::{Pair, ValueEditor};
+use super::{Edit, SPAN_NAME};
 use crate::ids::TenantId;
-use crate::limits::UNKNOWN_SERVICE;
 use crate::otlp::report::ChangedSpans;
-use crate::otlp::rewrite::{CHANGED_KEY, mark, put_attribute};
 use crate::otlp::value::{Value, walk_key_value};
 use crate::otlp::wire::{Field, Reader, WireFault};
 use crate::otlp::{SERVICE_NAME, number};
@@ -25,6 +23,8 @@ pub(super) struct Editor<'e, 'o> {
     pub(super) values: ValueEditor<'e>,
     /// The position of the selected rule that replaces span names.
     pub(super) template: Option<usize>,
+    /// Whether a selected rule masks span names.
+    pub(super) masks_names: bool,
     pub(super) seen: Observer<'o>,
     pub(super) total: ChangedSpans,
 }
@@ -99,17 +99,14 @@ impl<'e> Editor<'e, '_> {
 
     /// Selects the rules for the spans of a service.
     fn select(&mut self, service: Option<&[u8]>) {
-        let service = service.filter(|service| !service.is_empty());
-        let service = service.map_or(UNKNOWN_SERVICE.into(), String::from_utf8_lossy);
         let selection = &mut self.values.selection;
-        let rules = selection.rules.iter();
-        let selected = rules.map(|rule| rule.is_for(self.tenant) && rule.is_for_service(&service));
-        selection.selected.clear();
-        selection.selected.extend(selected);
+        selection.select(self.tenant, service);
         let template = selection
             .iter()
             .find(|(_, rule)| rule.edit == Edit::NameTemplate);
         self.template = template.map(|(position, _)| position);
+        let of_names = selection.treatment(SPAN_NAME.as_bytes(), Origin::Special);
+        self.masks_names = of_names.has_masks();
     }
 
     fn scope_spans(&mut self, message: Reader<'_>, out: &mut Vec<u8>) -> Result<bool, EditError> {
@@ -211,16 +208,7 @@ impl<'e> Editor<'e, '_> {
             return Ok(true);
         }
         self.total.merge(&changed);
-        let key = CHANGED_KEY.as_bytes();
-        let earlier = text_of(written(out, start), attributes, key)?;
-        let text = mark(earlier.unwrap_or_default(), &changed).unwrap_or_default();
-        if earlier.is_some() {
-            let fields = out.split_off(start);
-            copy_fields(Reader::new(&fields, 0), out, |number, field, _| {
-                Ok(number == attributes && walk_key_value(field.bytes()?, 0)?.0.rest() == key)
-            })?;
-        }
-        put_attribute(out, attributes, key, number::TEXT, text.as_bytes());
+        put_mark(out, start, attributes, &changed)?;
         Ok(true)
     }
 }

@@ -1,13 +1,15 @@
-//! Applies rules to the bytes of a request, before the scan sees it. Only requests of tenants with rules are copied.
+//! Applies rules to the bytes of a request, before the scan sees it. Only requests with credentials, and those of tenants
+//! with rules, are copied.
 
 use super::RulesFile;
+use super::credentials;
 use super::editor::Editor;
 use super::hash::TenantKey;
 use super::treatment::{KeyIndex, Positions, Selection};
 use super::values::ValueEditor;
 use crate::ids::TenantId;
 use crate::limits::{REQUEST_CONTEXTS_BYTES, REQUEST_CONTEXTS_RATIO};
-use crate::otlp::report::ChangedSpans;
+use crate::otlp::report::{ChangeReason, ChangedSpans};
 use crate::otlp::wire::{Reader, WireFault};
 
 /// Rules, ready to be applied.
@@ -53,14 +55,33 @@ impl RuleEngine {
         &self.file
     }
 
-    /// False when the rules for a tenant leave every request as it is, so that they need not be applied.
+    /// False when the file's rules for a tenant leave every request as it is, so that they need not be applied.
     #[must_use]
     pub fn may_change(&self, tenant: &TenantId) -> bool {
         let mut rules = self.file.rules.iter().filter(|rule| rule.is_for(tenant));
         rules.any(|rule| rule.no_index_pattern().is_none() && rule.allowed_pattern().is_none())
     }
 
-    /// Applies the rules to a `TracesData` or an `ExportTraceServiceRequest`. `None` if no rule is for the tenant.
+    /// Applies the built-in rules to a request, which [`Self::apply`] gets next. `None` if they remove nothing. `seen`
+    /// gets the key and the built-in rule of each credential, also of one that was removed before.
+    pub fn remove_credentials(
+        &self,
+        request: &[u8],
+        tenant: &TenantId,
+        seen: &mut dyn FnMut(&[u8], ChangeReason),
+    ) -> Option<Edited> {
+        credentials::remove(request, self.selection(), tenant, seen)
+    }
+
+    fn selection(&self) -> Selection<'_> {
+        Selection {
+            rules: &self.file.rules,
+            index: &self.index,
+            selected: Vec::new(),
+        }
+    }
+
+    /// Applies the file's rules to a `TracesData` or an `ExportTraceServiceRequest`. `None` if no rule is for the tenant.
     /// `seen` gets the key of each attribute, sent or added, with the positions of the rules that apply to it. Spans that
     /// the scan rejects stay as they are: malformed ones, and those of a resource or scope whose attributes are nested too
     /// deeply.
@@ -79,11 +100,7 @@ impl RuleEngine {
             return Ok(None);
         }
         let values = ValueEditor {
-            selection: Selection {
-                rules,
-                index: &self.index,
-                selected: Vec::new(),
-            },
+            selection: self.selection(),
             key,
             most_bytes: REQUEST_CONTEXTS_BYTES + REQUEST_CONTEXTS_RATIO * request.len(),
             changed: ChangedSpans::default(),
@@ -93,6 +110,7 @@ impl RuleEngine {
             tenant,
             values,
             template: None,
+            masks_names: false,
             seen,
             total: ChangedSpans::default(),
         };

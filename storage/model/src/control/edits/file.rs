@@ -5,7 +5,9 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::{EARLIER_NAME, Edit, KeyAction, Mask, Rule, RulesFile, STATUS_MESSAGE, is_protected};
+use super::{
+    EARLIER_NAME, Edit, KeyAction, Mask, Rule, RulesFile, SPAN_NAME, STATUS_MESSAGE, is_protected,
+};
 use crate::ids::TenantId;
 use crate::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_MASK_RULES,
@@ -32,6 +34,7 @@ struct Line {
 #[serde(rename_all = "snake_case")]
 enum Action {
     Allow,
+    Keep,
     Drop,
     Hash,
     KeyedHash,
@@ -45,6 +48,8 @@ enum Action {
 #[serde(rename_all = "snake_case")]
 enum NameAction {
     Template,
+    Keep,
+    Mask(String),
 }
 
 #[derive(Debug, Deserialize)]
@@ -98,7 +103,10 @@ impl RulesFile {
             let message = format!("the file has {count} rules, the limit is {MAX_ATTRIBUTE_RULES}");
             return Err(InvalidRules(message));
         }
-        let is_mask = |line: &&Line| matches!(line.action, Some(Action::Mask(_)));
+        let is_mask = |line: &&Line| {
+            matches!(line.action, Some(Action::Mask(_)))
+                || matches!(line.name, Some(NameAction::Mask(_)))
+        };
         let masks = lines.iter().filter(is_mask).count();
         if masks > MAX_MASK_RULES {
             return Err(InvalidRules(format!(
@@ -165,7 +173,13 @@ impl Line {
                     to: source.target,
                 }
             }
-            (None, None, None, None, Some(NameAction::Template)) => Edit::NameTemplate,
+            (None, None, None, None, Some(name)) => match name {
+                NameAction::Template => Edit::NameTemplate,
+                NameAction::Keep => Action::Keep.into_edit(SPAN_NAME.to_owned())?,
+                NameAction::Mask(pattern) => {
+                    Action::Mask(pattern).into_edit(SPAN_NAME.to_owned())?
+                }
+            },
             _ => {
                 let rule = "it must have either `key` and `do`, or `add`, or `add_from`, or `name`";
                 return Err(rule.to_owned());
@@ -192,6 +206,7 @@ impl Action {
         let action = match self {
             Self::NoIndex => return Ok(Edit::NoIndex(key)),
             Self::Allow => KeyAction::Allow,
+            Self::Keep => KeyAction::Keep,
             Self::Drop => KeyAction::Drop,
             Self::Hash => KeyAction::Hash,
             Self::KeyedHash => KeyAction::KeyedHash,
@@ -268,9 +283,14 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.edit {
             Edit::Key { key, action } => {
-                write!(f, "{{key: {}, do: ", quote(key))?;
+                if key == SPAN_NAME {
+                    f.write_str("{name: ")?;
+                } else {
+                    write!(f, "{{key: {}, do: ", quote(key))?;
+                }
                 match action {
                     KeyAction::Allow => f.write_str("allow")?,
+                    KeyAction::Keep => f.write_str("keep")?,
                     KeyAction::Drop => f.write_str("drop")?,
                     KeyAction::Hash => f.write_str("hash")?,
                     KeyAction::KeyedHash => f.write_str("keyed_hash")?,
@@ -324,6 +344,9 @@ mod tests {
 - {add: {team: payments, tier: 1}, services: [checkout]}
 - {add_from: {resource: k8s.namespace.name, as: namespace}}
 - {name: template, services: [gateway]}
+- {name: {mask: '\\d+'}}
+- {name: keep}
+- {key: url.query, do: keep}
 - {key: 'db.*', do: no_index}
 - {key: url.full, do: {mask: 'token=[^&\\s]+|\"'}}
 ";

@@ -1,7 +1,7 @@
 //! The rules that keep keys out of the value index. They change no request: the indexer applies them to the keys that
 //! are stored, so they cannot shield a value from another rule.
 
-use super::{EARLIER_NAME, Edit, InvalidRules, KeyAction, Rule, RulesFile, is_protected, matches};
+use super::{EARLIER_NAME, Edit, InvalidRules, Rule, RulesFile, is_protected, matches};
 use crate::ids::TenantId;
 
 /// Says which keys of one tenant the value index leaves out.
@@ -104,7 +104,7 @@ impl Rule {
 
     pub(super) fn allowed_pattern(&self) -> Option<&str> {
         let (pattern, action) = self.key_and_action()?;
-        (*action == KeyAction::Allow).then_some(pattern)
+        action.allows().then_some(pattern)
     }
 }
 

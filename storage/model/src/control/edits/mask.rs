@@ -5,7 +5,7 @@ use regex::{Regex, RegexBuilder};
 use crate::limits::{MAX_ATTRIBUTE_VALUE_BYTES, MAX_MASK_BYTES, MAX_REGEX_BYTES, MAX_REGEX_DEPTH};
 
 /// Stands for each masked part, whatever its length.
-const REPLACEMENT: &str = "***";
+pub(super) const REPLACEMENT: &str = "***";
 
 /// A compiled pattern. Unlike those of policies, its classes know all of Unicode: `\w+` masks a whole name in any
 /// language.

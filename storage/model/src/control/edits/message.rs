@@ -3,6 +3,9 @@
 use std::borrow::Cow;
 
 use super::engine::EditError;
+use crate::otlp::number;
+use crate::otlp::report::ChangedSpans;
+use crate::otlp::rewrite::{CHANGED_KEY, mark, put_attribute};
 use crate::otlp::value::{Value, walk_key_value};
 use crate::otlp::wire::{Field, Reader, WireFault};
 use crate::varint::put_varint;
@@ -96,6 +99,26 @@ pub(super) fn text_of<'a>(
         Value::Text(text) if key == wanted => Some(text.rest()),
         _ => None,
     })
+}
+
+/// Adds the reasons of changes to `spandrel.changed` of the span, resource or scope that was appended since `start`.
+pub(super) fn put_mark(
+    out: &mut Vec<u8>,
+    start: usize,
+    attributes: u32,
+    changed: &ChangedSpans,
+) -> Result<(), EditError> {
+    let key = CHANGED_KEY.as_bytes();
+    let earlier = text_of(written(out, start), attributes, key)?;
+    let text = mark(earlier.unwrap_or_default(), changed).unwrap_or_default();
+    if earlier.is_some() {
+        let fields = out.split_off(start);
+        copy_fields(Reader::new(&fields, 0), out, |number, field, _| {
+            Ok(number == attributes && walk_key_value(field.bytes()?, 0)?.0.rest() == key)
+        })?;
+    }
+    put_attribute(out, attributes, key, number::TEXT, text.as_bytes());
+    Ok(())
 }
 
 /// The fields that were appended since `start`.

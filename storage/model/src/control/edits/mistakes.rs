@@ -2,7 +2,8 @@
 //! that says what to do.
 
 use super::{
-    EARLIER_NAME, Edit, KeyAction, Rule, RulesFile, STATUS_MESSAGE, is_protected, matches,
+    EARLIER_NAME, Edit, KeyAction, Rule, RulesFile, SPAN_NAME, STATUS_MESSAGE, is_protected,
+    matches,
 };
 use crate::ids::TenantId;
 use crate::policy::PolicySet;
@@ -30,21 +31,13 @@ impl RulesFile {
         warnings
     }
 
-    /// All warnings for a cluster with these tenants and this policy file, in which the file replaces another one.
+    /// All warnings for a cluster with these tenants and this policy file.
     #[must_use]
-    pub fn warnings_in_cluster(
-        &self,
-        tenants: &[TenantId],
-        policy_yaml: &str,
-        replaced_yaml: &str,
-    ) -> Vec<String> {
+    pub fn warnings_in_cluster(&self, tenants: &[TenantId], policy_yaml: &str) -> Vec<String> {
         let mut warnings = [self.warnings(), self.tenant_warnings(tenants)].concat();
         // A newer node may have policies that this program does not know.
         if let Ok(policies) = PolicySet::parse(policy_yaml, 0) {
             warnings.extend(self.policy_warnings(&policies));
-        }
-        if self.removes_all(replaced_yaml) {
-            warnings.push("the file is empty and removes all rules: every attribute of every tenant is then stored as it is sent".to_owned());
         }
         warnings
     }
@@ -77,19 +70,13 @@ impl RulesFile {
         warnings.collect()
     }
 
-    /// Whether the file has no rule, and replaces one that has.
-    #[must_use]
-    pub fn removes_all(&self, replaced_yaml: &str) -> bool {
-        self.rules.is_empty() && self.render() != replaced_yaml
-    }
-
     /// The number and action of the first rule that changes a key for any tenant and service.
     #[must_use]
     pub fn change_of(&self, key: &str) -> Option<(usize, &KeyAction)> {
         let rules = self.applying(key).into_iter();
         let mut actions =
             rules.filter_map(|(number, rule)| Some((number, rule.key_and_action()?.1)));
-        actions.find(|(_, action)| **action != KeyAction::Allow)
+        actions.find(|(_, action)| !action.allows())
     }
 
     fn numbered(&self) -> impl Iterator<Item = (usize, &Rule)> {
@@ -120,7 +107,7 @@ impl RulesFile {
     fn settles(&self, key: &str, rule: &Rule) -> bool {
         let rules = self.rules.iter().filter(|other| other.is_as_wide_as(rule));
         let mut rules = rules.filter_map(Rule::key_and_action);
-        rules.any(|(own, action)| own == key && (action.hides() || *action == KeyAction::Allow))
+        rules.any(|(own, action)| own == key && (action.hides() || action.allows()))
     }
 
     /// The numbered rules that hide the message of an exception.
@@ -190,7 +177,7 @@ impl RulesFile {
         let later = self.rules.iter().skip(number);
         let mut later = later.filter_map(Rule::key_and_action);
         later.any(|(pattern, action)| {
-            *action != KeyAction::Allow && (covers(pattern, key) || covers(key, pattern))
+            !action.allows() && (covers(pattern, key) || covers(key, pattern))
         })
     }
 
@@ -282,7 +269,7 @@ impl RulesFile {
 
 /// Whether a rule with the pattern matches all that one with `key` does.
 fn covers(pattern: &str, key: &str) -> bool {
-    let is_special = [STATUS_MESSAGE, EARLIER_NAME].contains(&key);
+    let is_special = [STATUS_MESSAGE, EARLIER_NAME, SPAN_NAME].contains(&key);
     pattern == key || !is_special && pattern.ends_with('*') && matches(pattern, key)
 }
 
@@ -329,6 +316,7 @@ impl KeyAction {
     pub fn verb(&self) -> &'static str {
         match self {
             Self::Allow => "allows",
+            Self::Keep => "keeps",
             Self::Drop => "drops",
             Self::Hash | Self::KeyedHash => "hashes",
             Self::Truncate(_) => "truncates",

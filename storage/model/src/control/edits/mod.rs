@@ -4,10 +4,11 @@
 //! key it was sent or would be stored (`secrecy_test.rs`). `docs/reference/rules.md` describes the rules for users.
 //!
 //! `engine` is the entry, `editor` walks a request, `treatment` decides which rules apply to a value, and `values` applies them.
-//! `indexing` has the rules for the value index, which change no request.
+//! `indexing` has the rules for the value index, which change no request. `credentials` has the built-in rules.
 
 #[cfg(test)]
 mod any_request_test;
+mod credentials;
 mod editor;
 mod engine;
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod values;
 
 use std::collections::BTreeMap;
 
+pub use credentials::BUILT_IN_RULES;
 pub use engine::{EditError, Edited, RuleEngine};
 pub use file::InvalidRules;
 pub use hash::TenantKey;
@@ -40,7 +42,7 @@ pub use mask::Mask;
 pub use migrate::{AttributeAction, AttributeRule};
 pub use template::template;
 
-use crate::error::PortError;
+use crate::error::{ErrorClass, PortError};
 use crate::ids::TenantId;
 use crate::settings::{ClusterSetting, FileSetting, IndexedKeys, Kind, StoredSettings, invalid};
 use hash::HashKind;
@@ -52,6 +54,8 @@ const PROTECTED: [&str; 2] = ["service.name", "spandrel.*"];
 const EARLIER_NAME: &str = "spandrel.name";
 /// OpenTelemetry's key for the message of a span's status. Only a rule with exactly this key applies to the message.
 const STATUS_MESSAGE: &str = "otel.status_description";
+/// The key that stands for the name of a span. A file writes its rules as `name: keep` and `name: {mask: PATTERN}`.
+const SPAN_NAME: &str = "spandrel.span_name";
 
 /// The rules of a file, in order. The first one that matches an attribute applies to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -99,8 +103,10 @@ pub enum Edit {
 /// The change of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyAction {
-    /// None.
+    /// None, but the built-in rules remove credentials.
     Allow,
+    /// None, not even by the built-in rules.
+    Keep,
     /// It is not stored.
     Drop,
     /// Its hash is stored, which can be verified by guessing.
@@ -116,6 +122,10 @@ pub enum KeyAction {
 }
 
 impl KeyAction {
+    fn allows(&self) -> bool {
+        matches!(self, Self::Allow | Self::Keep)
+    }
+
     fn hash_kind(&self) -> Option<HashKind> {
         match self {
             Self::Hash => Some(HashKind::Plain),
@@ -183,7 +193,16 @@ impl FileSetting for RulesFile {
     const PATH: &'static str = "/v1/admin/rules";
 
     fn warnings(&self, cluster: &dyn StoredSettings) -> Vec<String> {
-        let (policy, replaced) = (cluster.current(Kind::POLICY), cluster.current(Kind::RULES));
-        self.warnings_in_cluster(&cluster.tenants(), &policy.text, &replaced.text)
+        let policy = cluster.current(Kind::POLICY);
+        self.warnings_in_cluster(&cluster.tenants(), &policy.text)
+    }
+
+    fn check_no_loss(&self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        let in_force = cluster.current(Kind::RULES).text;
+        if !self.rules.is_empty() || in_force.is_empty() || in_force == self.render() {
+            return Ok(());
+        }
+        let message = "the file is empty and would remove all rules, so that what they hide is stored from then on; confirm it with --i-accept-loss";
+        Err(PortError::new(ErrorClass::Invalid, "loss", message))
     }
 }

@@ -5,7 +5,7 @@ use super::engine::EditError;
 use super::message::{copy_fields, put_nested, text_of};
 use super::template::template;
 use super::treatment::Origin;
-use super::{EARLIER_NAME, STATUS_MESSAGE};
+use super::{EARLIER_NAME, SPAN_NAME, STATUS_MESSAGE};
 use crate::meaning::SCOPE_KEYS;
 use crate::otlp::number;
 use crate::otlp::rewrite::put_attribute;
@@ -25,19 +25,25 @@ impl Editor<'_, '_> {
                 self.with_attributes(field.bytes()?, number::LINK_ATTRIBUTES, out)
             }),
             number::SPAN_STATUS => put_nested(out, number, |out| self.status(field.bytes()?, out)),
-            number::SPAN_NAME if self.template.is_some() => {
-                let name = field.bytes()?.rest();
-                let replaced = template(&String::from_utf8_lossy(name), route.as_deref());
-                if let Some(replaced) = &replaced {
-                    put_bytes_field(out, number, replaced.as_bytes());
-                    earlier_name = Some(name);
-                }
-                Ok(replaced.is_some())
+            number::SPAN_NAME if self.template.is_some() || self.masks_names => {
+                let name = self
+                    .special_text(SPAN_NAME, field.bytes()?.rest())
+                    .unwrap_or_default();
+                let replaced = self
+                    .template
+                    .and_then(|_| template(&String::from_utf8_lossy(&name), route.as_deref()));
+                put_bytes_field(
+                    out,
+                    number,
+                    replaced.as_ref().map_or(&name, String::as_bytes),
+                );
+                earlier_name = replaced.map(|_| name);
+                Ok(true)
             }
             _ => Ok(false),
         })?;
         if let Some(name) = earlier_name {
-            self.earlier_name(name, out);
+            self.earlier_name(&name, out);
         }
         Ok(())
     }
@@ -75,15 +81,17 @@ impl Editor<'_, '_> {
         }
     }
 
-    /// The route for the name of a span. The name is a copy of it, so its rules apply.
+    /// The route for the name of a span. The name is a copy of it, so the rules of both apply.
     fn route(&mut self, span: Reader<'_>) -> Result<Option<String>, EditError> {
         const ROUTE: &[u8] = b"http.route";
         if self.template.is_none() {
             return Ok(None);
         }
         let route = text_of(span, number::SPAN_ATTRIBUTES, ROUTE)?;
-        Ok(route
-            .and_then(|route| String::from_utf8(self.copy_of(ROUTE, Origin::Named, route)?).ok()))
+        let route = route.and_then(|route| self.copy_of(ROUTE, Origin::Named, route));
+        let route =
+            route.and_then(|route| self.copy_of(SPAN_NAME.as_bytes(), Origin::Special, &route));
+        Ok(route.and_then(|route| String::from_utf8(route).ok()))
     }
 
     /// The text of an attribute as its rules leave it; `None` if they drop or hash it.

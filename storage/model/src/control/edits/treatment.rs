@@ -11,7 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::hash::HashKind;
 use super::mask::Mask;
-use super::{EARLIER_NAME, KeyAction, Rule, is_protected};
+use super::{EARLIER_NAME, KeyAction, Rule, SPAN_NAME, is_protected};
+use crate::ids::TenantId;
+use crate::limits::UNKNOWN_SERVICE;
 
 /// Positions of rules in their file.
 pub(super) type Positions = SmallVec<[usize; 4]>;
@@ -115,6 +117,25 @@ impl Treatment<'_> {
 }
 
 impl<'r> Selection<'r> {
+    /// Selects the rules for the spans of a service.
+    pub(super) fn select(&mut self, tenant: &TenantId, service: Option<&[u8]>) {
+        let service = service.filter(|service| !service.is_empty());
+        let service = service.map_or(UNKNOWN_SERVICE.into(), String::from_utf8_lossy);
+        let rules = self.rules.iter();
+        let selected = rules.map(|rule| rule.is_for(tenant) && rule.is_for_service(&service));
+        self.selected.clear();
+        self.selected.extend(selected);
+    }
+
+    /// Whether the built-in rules leave a value alone, because a rule keeps it or hashes it as it was sent.
+    pub(super) fn exempts(&self, treatment: &Treatment<'r>) -> bool {
+        let mut allowing = treatment
+            .names
+            .iter()
+            .filter_map(|name| self.rule(name.allowed_by?));
+        treatment.hash.is_some() || allowing.any(|(_, action)| *action == KeyAction::Keep)
+    }
+
     /// The selected rules, with their positions.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &'r Rule)> {
         let rules = self.rules.iter().enumerate().zip(&self.selected);
@@ -146,7 +167,7 @@ impl<'r> Selection<'r> {
         origin: Origin,
     ) -> Treatment<'r> {
         let mut treatment = Treatment::default();
-        if key == EARLIER_NAME.as_bytes() {
+        if key == EARLIER_NAME.as_bytes() || key == SPAN_NAME.as_bytes() {
             self.follow(&mut treatment, Name::default(), key, rules, Origin::Special);
         } else if !is_protected(key) {
             self.follow(&mut treatment, Name::default(), key, rules, origin);
@@ -258,7 +279,7 @@ impl<'r> Selection<'r> {
             treatment.applied.push(position);
             name.dropped_by = None;
             match action {
-                KeyAction::Allow => {
+                KeyAction::Allow | KeyAction::Keep => {
                     name.allowed_by = Some(position);
                     name.masks.retain(|mask| *mask < position);
                 }
@@ -284,7 +305,7 @@ impl<'r> Selection<'r> {
     fn add_masks(&self, treatment: &mut Treatment<'r>, name: &mut Name, rules: &[usize]) {
         for position in rules {
             match self.rule(*position) {
-                Some((_, KeyAction::Allow)) => break,
+                Some((_, KeyAction::Allow | KeyAction::Keep)) => break,
                 Some((_, KeyAction::Mask(_))) if !name.masks.contains(position) => {
                     name.masks.push(*position);
                     treatment.applied.push(*position);

@@ -105,6 +105,14 @@ pub trait FileSetting: ClusterSetting {
 
     /// A sentence for each thing that may not work as intended once this file is in force.
     fn warnings(&self, cluster: &dyn StoredSettings) -> Vec<String>;
+
+    /// Checks that the file gives nothing up that needs the consent of its sender.
+    ///
+    /// # Errors
+    /// `Invalid` with the code `loss`.
+    fn check_no_loss(&self, _cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        Ok(())
+    }
 }
 
 /// The error for a text or a value that breaks a rule of a setting.

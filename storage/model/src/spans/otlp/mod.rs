@@ -112,6 +112,8 @@ pub(crate) mod number {
     pub(crate) const VALUE: u32 = 2;
     /// `AnyValue.string_value`.
     pub(crate) const TEXT: u32 = 1;
+    /// `AnyValue.int_value`.
+    pub(crate) const INT: u32 = 3;
     /// `AnyValue.array_value`.
     pub(crate) const ARRAY: u32 = 5;
     /// `AnyValue.kvlist_value`.

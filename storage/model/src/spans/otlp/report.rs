@@ -159,6 +159,18 @@ reasons! {
         PolicyTruncated => "policy_truncated", "attribute value cut by policy";
         /// An attribute rule masks a part of it.
         PolicyMasked => "policy_masked", "part of a value masked by policy";
+        /// A built-in rule has removed a credential, as for the next five reasons.
+        SecretHeader => "secret_header", "headers for authorisation, cookies and keys";
+        /// As in `?token=x`.
+        SecretParameter => "secret_parameter", "secret parameters and signatures in addresses";
+        /// As in `postgres://user:x@host` and `Password=x;`.
+        SecretConnection => "secret_connection", "passwords in addresses and connection strings";
+        /// As in `--password x`.
+        SecretArgument => "secret_argument", "secret arguments of commands";
+        /// As in `db.password` and `"password": "x"`.
+        SecretAttribute => "secret_attribute", "attributes and fields that are named as a password or secret";
+        /// As in `password = 'x'`.
+        SecretSql => "secret_sql", "literals that SQL gives for such columns";
         /// The name, `service.name`, `trace_state` or an attribute of interest was not UTF-8.
         TextReplaced => "text_replaced", "invalid UTF-8 in text replaced with U+FFFD";
         /// An id of 8 bytes was padded with zeros on the left.
@@ -192,6 +204,12 @@ impl ChangedSpans {
                 | ChangeReason::PolicyHashed
                 | ChangeReason::PolicyTruncated
                 | ChangeReason::PolicyMasked
+                | ChangeReason::SecretHeader
+                | ChangeReason::SecretParameter
+                | ChangeReason::SecretConnection
+                | ChangeReason::SecretArgument
+                | ChangeReason::SecretAttribute
+                | ChangeReason::SecretSql
                 | ChangeReason::TraceIdPadded
                 | ChangeReason::EndBeforeStart => {}
             }

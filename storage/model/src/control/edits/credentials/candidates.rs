@@ -1,0 +1,109 @@
+//! Finds the places of a request at which a credential may stand, without reading the request's structure.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use aho_corasick::{AhoCorasick, MatchKind};
+
+use super::names::{ENDING_BYTES, Place, secret_named};
+use super::text::{is_in_name, run};
+
+/// Each name that `names.rs` and `text.rs` know contains one of these stems, in any letter case.
+const STEMS: [&str; 16] = [
+    "auth",
+    "bearer",
+    "cookie",
+    "credential",
+    "identified",
+    "jwt",
+    "key",
+    "pass",
+    "pwd",
+    "secret",
+    "sessid",
+    "session-id",
+    "session_id",
+    "sessionid",
+    "sig",
+    "token",
+];
+/// The search uses SIMD only if it need not ignore case, so it reads lowercase copies of this many bytes.
+const CHUNK_BYTES: usize = 4096;
+/// The bytes that a chunk shares with the next chunk: more than any stem has.
+const OVERLAP_BYTES: usize = 16;
+
+#[allow(clippy::expect_used)] // building fails only for billions of states
+static SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
+    let mut builder = AhoCorasick::builder();
+    let search = builder.match_kind(MatchKind::LeftmostFirst).build(STEMS);
+    search.expect("the stems are few")
+});
+
+/// One bit for each byte of a request. It is set for each `@`, and for the last letter of each stem that
+/// may be part of a secret name.
+pub(super) struct Candidates(Vec<u64>);
+
+impl Candidates {
+    pub(super) fn of(request: &[u8]) -> Self {
+        let mut words = vec![0; request.len().div_ceil(64)];
+        let mut set = |offset: usize| words[offset / 64] |= 1 << (offset % 64);
+        memchr::memchr_iter(b'@', request).for_each(&mut set);
+        let mut buffer = [0; CHUNK_BYTES + OVERLAP_BYTES];
+        for start in (0..request.len()).step_by(CHUNK_BYTES) {
+            let chunk = &request[start..request.len().min(start + buffer.len())];
+            let lowercase = &mut buffer[..chunk.len()];
+            lowercase.copy_from_slice(chunk);
+            lowercase.make_ascii_lowercase();
+            for stem in SEARCH.find_iter(&*lowercase) {
+                let is_common = matches!(&lowercase[stem.range()], b"auth" | b"key");
+                let end = start + stem.end();
+                if !is_common || may_be_secret(request, end) {
+                    set(end - 1);
+                }
+            }
+        }
+        Self(words)
+    }
+
+    /// The offset of the first candidate in a range of the request.
+    pub(super) fn first(&self, range: Range<usize>) -> Option<usize> {
+        let mut offset = range.start;
+        while offset < range.end {
+            let later_bits = self.0.get(offset / 64)? >> (offset % 64);
+            if later_bits != 0 {
+                let found = offset + later_bits.trailing_zeros() as usize;
+                return (found < range.end).then_some(found);
+            }
+            offset = (offset / 64 + 1) * 64;
+        }
+        None
+    }
+}
+
+/// Judges the name around an offset. `auth-service` and `message.key` are in so many spans that walking all of these
+/// spans would cost more than the search.
+fn may_be_secret(request: &[u8], offset: usize) -> bool {
+    let after = &request[offset..request.len().min(offset + ENDING_BYTES)];
+    let end = offset + run(after, is_in_name);
+    // The bytes before a name only add letters, and a name that ends in `token` has a candidate anyway.
+    let ending = &request[end.saturating_sub(ENDING_BYTES)..end];
+    // `key` alone may be a secret parameter.
+    matches!(after.first(), Some(b'=' | b'%')) || secret_named(ending, Place::Call).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stem_is_found_across_the_border_of_two_chunks() {
+        for stem in STEMS {
+            for start in CHUNK_BYTES - OVERLAP_BYTES..=CHUNK_BYTES {
+                let request = " ".repeat(start) + &stem.to_uppercase() + "=";
+                let (candidates, last) = (Candidates::of(request.as_bytes()), request.len() - 2);
+                assert_eq!(candidates.first(0..request.len()), Some(last));
+                assert_eq!(candidates.first(0..last), None);
+            }
+        }
+    }
+}

@@ -1,0 +1,421 @@
+use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
+use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
+use opentelemetry_proto::tonic::trace::v1::{Span, Status, TracesData};
+use proptest::prelude::*;
+use prost::Message;
+
+use super::super::test_support::{
+    array, attribute, edit, map, pair, request, shop, shop_key, shown, span, text,
+};
+use crate::edits::{Edited, RuleEngine, RulesFile};
+use crate::otlp::{CHANGED_KEY, ChangeReason};
+
+/// Texts by the rule that finds their credentials, which stand between `«` and `»`.
+const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
+    (
+        ChangeReason::SecretHeader,
+        r#"curl -H 'Authorization: Bearer «abc»' -H "Cookie: «a=1; b=2»" host
+           sent Proxy-Authorization: Basic «YW5uOng=» twice
+           Authorization: «Digest user="ann", response="6629"»
+           refused Bearer «eyJhbGci.eyJzdWIi.c2ln0», try again
+           {"authorization": ["«Bearer x»", "«y»"], "accept": ["*/*"]}"#,
+    ),
+    (
+        ChangeReason::SecretParameter,
+        r#"access_token=«at-90f3»&page=2
+           sig=«a%2Fb»&se=2027
+           https://a.example/now?city=Oslo&api_key=«ak-27»#top
+           /f.pdf?X-Amz-Expires=3600&X-Amz-Credential=«AK%2F1»&X-Amz-Security-Token=«IQo»&X-Amz-Signature=«5d41»
+           /back#id_token=«e.y.j»&state=1
+           /go?to=https%3A%2F%2Fa%2F%3Ftoken%3D«abc»%26page%3D2&b=1
+           /in?user%5Bpassword%5D=«x»&user%5Bname%5D=ann
+           /maps?key=«AIzaSyA1234567890abcdefghij»&q=x
+           /cart;jsessionid=«1A53»
+           Max retries with url: /a?token=«ü1» (Caused by X('/b?token=«x»'))
+           {"url":"/a?token=«x»","next":"/a?token="}"#,
+    ),
+    (
+        ChangeReason::SecretConnection,
+        r#"postgres://shop:«w1nter»@db.example/shop
+           cannot reach redis://:«p@ss»@cache:6379
+           smtp://ann@mail.example:«x»@host
+           s3://AKIA1:«a/b+c»@bucket/file
+           https://x-access-token:«ghs_1»@git.example/a.git
+           https://«ghp_0123456789abcdefghijklmn»@git.example/a.git
+           Server=db;User Id=sa;Password=«a b&c»;Encrypt=true
+           Driver=x;PWD=«{a;b}»;UID=sa
+           jdbc:sqlserver://db;user=sa;password=«@dm1n»
+           jdbc:oracle:thin:scott/«tiger»@db:1521/x
+           shop:«x:y»@tcp(db:3306)/shop
+           host=db password=«x» dbname=shop
+           host=db password='«a \' b»' dbname=shop
+           cache:6379,password=«password»,ssl=True
+           PGPASSWORD=«secret» psql"#,
+    ),
+    (
+        ChangeReason::SecretArgument,
+        r#"server --db-password=«a;b&c» --port=8080
+           server --password «x» --token "«a b»" --api-key --verbose
+           java -Djavax.net.ssl.keyStorePassword=«x» -jar a.jar
+           ["server", "--password", "«x»", "--port"]"#,
+    ),
+    (
+        ChangeReason::SecretAttribute,
+        r#"{"user": "ann", "password": "«a\"b»", "max_tokens": 7, "clientSecret":"«x»"}
+           {"body": "{\"password\":\"«a\\\"b»\",\"n\":1}"}
+           {'api_key': '«x»', 'password': «1234», 'token': 7}
+           {User:ann Password:«hunter2»}
+           X-Api-Key: «k-123456»
+           password: «plain»
+           <user>ann</user><password>«a b»</password>
+           {"password": "«cut off»"#,
+    ),
+    (
+        ChangeReason::SecretSql,
+        r#"SELECT 1 FROM users WHERE name = 'ann' AND u."password" = '«it''s»' LIMIT 1
+           UPDATE users SET password_hash=crypt('«x»', salt), api_key = N'«y»', note = 'z'
+           SELECT 1 FROM sessions WHERE token IN ('«a»', '«b»') AND id = 7
+           INSERT INTO t (a, `password`, b) VALUES (f(1, 2), '«x»', 'y'), ('),(', md5('«z»'), 3), (?, $2, ?), (1, «42», 3)
+           failed: insert into t("token") values('«x»') returning id
+           CREATE USER 'ann'@'%' IDENTIFIED WITH mysql_native_password BY '«x»'
+           ALTER USER ann IDENTIFIED BY «tiger»;
+           ALTER ROLE ann WITH ENCRYPTED PASSWORD '«x»' VALID UNTIL 'infinity'
+           SET PASSWORD FOR 'ann'@'%' = '«x»'"#,
+    ),
+];
+
+const HARMLESS_TEXTS: &str = r#"/list?page_token=abc123&nextToken=abc123&key=user:17&max_tokens=7&design=x&keyword=a
+    https://shop.example:8080/users/ann@mail.example?to=bob@mail.example
+    ssh://git@git.example/a.git and mailto:ann@mail.example
+    https://a.example/?sig=REDACTED&token=
+    at run (file:///app/node_modules/@fastify/otel/index.js:17:3)
+    payment authorization failed: invalid token: expired
+    failed to get secret: secret "db" not found
+    SyntaxError: Unexpected token '<' in auth::Token::new
+    the bearer of this order is identified by name
+    GET token:123456 password:reset:42
+    arn:aws:secretsmanager:eu-west-1:1:secret:db-AbC123
+    SELECT password, token FROM users u JOIN t ON u.token=t1.token WHERE password = ? OR password=$1 OR password=:p OR password=@p0
+    UPDATE users SET password=%(password)s, token=%s WHERE id = 'a'
+    INSERT INTO users (name, password) VALUES ('ann', ?)
+    token = get_token(user1); connect(password=password); log("token=" + token)
+    psql --no-password shop --password-file /run/a
+    {"has_password": true, "token": null, "secret": {"name": "db"}, "input_tokens": "17"}
+    PWD=/home/ann"#;
+
+fn remove(rules: &str, request: &[u8]) -> Option<Edited> {
+    RuleEngine::new(RulesFile::parse(rules).unwrap()).remove_credentials(
+        request,
+        &shop(),
+        &mut |_, _| {},
+    )
+}
+
+fn only_span(request: &[u8]) -> Span {
+    let mut data = TracesData::decode(request).unwrap();
+    data.resource_spans[0].scope_spans[0].spans.remove(0)
+}
+
+fn of_attributes(attributes: Vec<KeyValue>) -> Vec<u8> {
+    request(Vec::new(), span(attributes)).encode_to_vec()
+}
+
+/// The span as the built-in rules and then the rules of a file leave it.
+fn stored_span(rules: &str, sent: Vec<u8>) -> Span {
+    let cleaned = remove(rules, &sent).map_or(sent, |edited| edited.request);
+    assert!(
+        remove(rules, &cleaned).is_none(),
+        "removed twice: {:?}",
+        only_span(&cleaned)
+    );
+    only_span(
+        &edit(rules, &cleaned)
+            .unwrap()
+            .map_or(cleaned, |edited| edited.request),
+    )
+}
+
+fn stored(rules: &str, attributes: Vec<KeyValue>) -> String {
+    let mut attributes = stored_span(rules, of_attributes(attributes)).attributes;
+    attributes.retain(|attribute| attribute.key != CHANGED_KEY);
+    shown(&attributes).join(" ")
+}
+
+/// A text of [`SECRET_TEXTS`] as it is sent, and as it is stored.
+fn sent_and_stored(line: &str) -> (String, String) {
+    let parts = line.trim().split(['«', '»']).enumerate();
+    let stored = parts.map(|(position, part)| if position % 2 == 0 { part } else { "***" });
+    (line.trim().replace(['«', '»'], ""), stored.collect())
+}
+
+#[test]
+fn credentials_in_texts_are_replaced_and_counted_by_their_rule() {
+    let mut wrong = Vec::new();
+    for (rule, lines) in SECRET_TEXTS {
+        for line in lines.lines() {
+            let (sent, expected) = sent_and_stored(line);
+            let sent = vec![attribute("note", sent)];
+            let changed = remove("", &of_attributes(sent.clone())).map(|edited| edited.changed);
+            let count = changed.unwrap_or_default().count(rule);
+            let stored = stored("", sent);
+            if stored != format!("note={expected}") || count != line.matches('«').count() as u64 {
+                wrong.push(format!("{stored} with {count} of {rule:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_request_with_harmless_values_is_not_copied() {
+    let texts = HARMLESS_TEXTS
+        .lines()
+        .map(|line| attribute("note", line.trim()));
+    let keys = "gen_ai.usage.input_tokens gen_ai.request.max_tokens llm.token_count.total gen_ai.token.type nextPageToken \
+                time_to_first_token app.order.id commit.hash cache.key db.redis.key aws.s3.key session.id password.length \
+                http.request.header.idempotency-key http.response.header.www-authenticate code.function.signature bypass";
+    let others = [
+        pair("user.has_password", Any::BoolValue(true)),
+        attribute("user.has_password", "false"),
+        pair("token", Any::IntValue(7)),
+    ];
+    let keys = keys.split(' ').map(|key| attribute(key, "a1b2c3d4"));
+    let changed = texts
+        .chain(keys)
+        .chain(others)
+        .filter_map(|attribute| remove("", &of_attributes(vec![attribute])));
+    let changed: Vec<_> = changed
+        .map(|edited| shown(&only_span(&edited.request).attributes))
+        .collect();
+    assert!(changed.is_empty(), "{changed:#?}");
+}
+
+#[test]
+fn the_whole_value_of_a_secret_key_is_replaced() {
+    let headers = "http.request.header.authorization http.request.header.proxy_authorization http.request.header.cookie \
+                   http.response.header.set-cookie http.request.header.x_api_key http.request.header.x-hub-signature-256 \
+                   rpc.grpc.request.metadata.x-auth-token rpc.request.metadata.auth-bin";
+    let attributes = "password db.password DB_PASS user.newPassword2 client_secret aws.secretAccessKey refresh_token apiKey jwt";
+    for (rule, keys) in [("secret_header", headers), ("secret_attribute", attributes)] {
+        for key in keys.split(' ') {
+            let sent = vec![
+                attribute(key, "a b"),
+                pair(key, array(vec![text("a"), text("b")])),
+            ];
+            let expected = [
+                format!("{key}=***"),
+                format!("{key}=[*** ***]"),
+                format!("{CHANGED_KEY}={rule}"),
+            ];
+            assert_eq!(
+                shown(&stored_span("", of_attributes(sent)).attributes),
+                expected
+            );
+        }
+    }
+}
+
+#[test]
+fn maps_numbers_and_lists_of_arguments_are_covered() {
+    let user = map(vec![
+        attribute("name", "ann"),
+        pair("password", Any::IntValue(1234)),
+    ]);
+    let arguments = [
+        "a.js",
+        "--password",
+        "x y",
+        "--token",
+        "--db-password=a b",
+        "--db=pg://u:p@h",
+        "--port",
+        "80",
+    ];
+    let sent = vec![
+        pair("users", array(vec![user])),
+        pair("credentials", map(vec![attribute("id", "x")])),
+        pair(
+            "headers",
+            map(vec![attribute("x-auth", "x"), attribute("host", "h")]),
+        ),
+        pair("process.command_args", array(arguments.map(text).to_vec())),
+    ];
+    assert_eq!(
+        stored("", sent),
+        "users=[{name=ann password=***}] credentials={id=***} headers={x-auth=*** host=h} \
+         process.command_args=[a.js --password *** --token --db-password=*** --db=pg://u:***@h --port 80]"
+    );
+}
+
+#[test]
+fn every_part_of_a_request_is_covered() {
+    const ADDRESS: &str = "GET /a?token=hush";
+    let attributes = || vec![attribute("url.full", ADDRESS)];
+    let sent = Span {
+        name: ADDRESS.to_owned(),
+        events: vec![Event {
+            name: ADDRESS.to_owned(),
+            attributes: attributes(),
+            ..Event::default()
+        }],
+        links: vec![Link {
+            attributes: attributes(),
+            ..Link::default()
+        }],
+        status: Some(Status {
+            code: 2,
+            message: ADDRESS.to_owned(),
+        }),
+        ..span(attributes())
+    };
+    let mut sent = request(attributes(), sent);
+    sent.resource_spans[0].scope_spans[0].scope = Some(InstrumentationScope {
+        attributes: attributes(),
+        ..InstrumentationScope::default()
+    });
+    let edited = remove("", &sent.encode_to_vec()).unwrap();
+    let stored = format!("{:?}", TracesData::decode(&*edited.request).unwrap());
+    assert!(!stored.contains("hush"), "{stored}");
+    assert_eq!(stored.matches("GET /a?token=***").count(), 8);
+    assert_eq!(stored.matches("secret_parameter").count(), 3);
+    assert_eq!(edited.changed.total(), 8);
+}
+
+#[test]
+fn only_a_rule_that_keeps_or_hashes_a_key_goes_before_the_built_in_rules() {
+    let hash = shop_key().hash(b"x");
+    for (rules, expected) in [
+        (
+            "{key: password, do: keep}",
+            "password=x db={url=pg://u:***@h}",
+        ),
+        (
+            "{key: db.url, do: keep}",
+            "password=*** db={url=pg://u:hush@h}",
+        ),
+        ("{key: '*', do: keep}", "password=x db={url=pg://u:hush@h}"),
+        (
+            "{key: '*', do: keep, services: [other]}",
+            "password=*** db={url=pg://u:***@h}",
+        ),
+        (
+            "{key: '*', do: keep, tenants: [other]}",
+            "password=*** db={url=pg://u:***@h}",
+        ),
+        (
+            "{key: '*', do: allow}",
+            "password=*** db={url=pg://u:***@h}",
+        ),
+        (
+            "{key: password, do: keyed_hash}",
+            &format!("password={hash} db={{url=pg://u:***@h}}"),
+        ),
+        (
+            "{key: password, do: {rename: a}}",
+            "a=*** db={url=pg://u:***@h}",
+        ),
+        (
+            "{key: db.url, do: {truncate: 9}}",
+            "password=*** db={url=pg://u:**}",
+        ),
+    ] {
+        let sent = vec![
+            attribute("password", "x"),
+            pair("db", map(vec![attribute("url", "pg://u:hush@h")])),
+        ];
+        assert_eq!(stored(&format!("- {rules}"), sent), expected, "{rules}");
+    }
+}
+
+#[test]
+fn a_rule_masks_or_keeps_the_name_of_a_span() {
+    for (rules, name, earlier_name) in [
+        ("{name: {mask: ann}}", "GET /***/17?sig=***", None),
+        ("{name: keep}", "GET /ann/17?sig=x", None),
+        (
+            "{key: '*', do: keep}, {key: '*', do: {mask: ann}}",
+            "GET /ann/17?sig=***",
+            None,
+        ),
+        (
+            "{name: template}, {name: {mask: ann}}",
+            "GET /***/{}?sig=***",
+            Some("GET /***/17?sig=***"),
+        ),
+    ] {
+        let sent = Span {
+            name: "GET /ann/17?sig=x".to_owned(),
+            ..span(Vec::new())
+        };
+        let stored = stored_span(
+            &format!("[{rules}]"),
+            request(Vec::new(), sent).encode_to_vec(),
+        );
+        let earlier = stored
+            .attributes
+            .iter()
+            .find(|attribute| attribute.key == "spandrel.name");
+        assert_eq!(stored.name, name);
+        assert_eq!(
+            earlier,
+            earlier_name
+                .map(|name| attribute("spandrel.name", name))
+                .as_ref()
+        );
+    }
+}
+
+/// A search that reads the rest of the text for each candidate would take hours for these.
+#[test]
+fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
+    let pieces = [
+        "@",
+        "key",
+        "pwd=",
+        "pwd=?&",
+        "Token:(",
+        "token: ",
+        "pwd,",
+        "(pwd)values(",
+        "pwd='",
+        "://a:1/@",
+        "a://@",
+        "?key=.",
+        "<pwd>",
+        "--pwd -",
+        "pwd=x ",
+        "pwd=***,",
+        "Cookie:***,a=",
+        "bearer (",
+        "identified with ",
+        ";pwd={",
+        "'pwd':{",
+    ];
+    for piece in pieces {
+        let sent = of_attributes(vec![attribute("note", piece.repeat(400_000 / piece.len()))]);
+        let stored = remove("", &sent).map_or(sent.len(), |edited| edited.request.len());
+        assert!(stored <= 2 * sent.len(), "{piece}");
+    }
+}
+
+proptest! {
+    /// Texts are cut by SDKs, and bytes are damaged by anybody.
+    #[test]
+    fn spliced_texts_stay_valid_and_damaged_requests_cause_no_panic(
+        cuts in proptest::collection::vec(any::<(prop::sample::Index, u8)>(), 1..8),
+        (place, byte) in any::<(prop::sample::Index, u8)>(),
+    ) {
+        let all: Vec<char> = SECRET_TEXTS.iter().flat_map(|(_, lines)| lines.chars()).collect();
+        let pieces = cuts.iter().flat_map(|(start, len)| all[start.index(all.len())..].iter().take(usize::from(len % 40)));
+        let spliced: String = pieces.filter(|letter| **letter != '«').collect();
+        let mut sent = of_attributes(vec![attribute("note", &spliced), pair("list", array(vec![text(&spliced)]))]);
+        if let Some(edited) = remove("", &sent) {
+            prop_assert_eq!(only_span(&edited.request).attributes.len(), 3);
+        }
+        *place.get_mut(&mut sent) = byte;
+        if let Some(edited) = remove("", &sent) {
+            prop_assert!(TracesData::decode(&*sent).is_err() || TracesData::decode(&*edited.request).is_ok());
+        }
+    }
+}
