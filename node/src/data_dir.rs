@@ -1,15 +1,34 @@
-//! Locks the data directory: two processes would overwrite each other's files.
+//! Locks the data directory, because two processes would overwrite each other's files, and closes it to other users.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+
+use crate::private;
 
 /// The lock file. It contains the id of the process, for error messages.
 const FILE: &str = "lock";
 /// Bytes to read from the lock file; ids are shorter.
 const MAX_ID_BYTES: u64 = 20;
+/// The bit in the mode of a directory like `/tmp`.
+const STICKY: u32 = 0o1000;
+/// The entries that have spans, names or secrets.
+const SENSITIVE: [&str; 11] = [
+    "journal",
+    "blocks",
+    "index",
+    "values",
+    "counts",
+    "cold",
+    "erasing",
+    "healing",
+    "raft",
+    "settings.copy",
+    "identity.json",
+];
 
 /// An exclusive lock on a data directory. The operating system releases it when the process ends in any way, so that
 /// nothing remains to clean up after a `kill -9`.
@@ -55,7 +74,17 @@ impl LockedDirectory {
         }
         note_process(&mut file)
             .with_context(|| format!("the data directory {shown} cannot be written"))?;
+        make_private(path);
         Ok(Self { _locked: file })
+    }
+}
+
+/// Closes what an earlier release has left open. A directory that all users share stays as it is, and so does one of
+/// another owner, such as a volume of Kubernetes that admits the node by its group.
+fn make_private(path: &Path) {
+    let is_shared = path.metadata().is_ok_and(|dir| dir.mode() & STICKY != 0);
+    if is_shared || private::close(path).is_err() {
+        private::close_entries(path, |name| SENSITIVE.contains(&name));
     }
 }
 
@@ -83,6 +112,28 @@ mod tests {
 
         drop(first);
         LockedDirectory::lock(&path).unwrap();
+    }
+
+    #[test]
+    fn the_open_directory_of_an_earlier_release_is_closed() {
+        use std::os::unix::fs::PermissionsExt;
+
+        for (mode, expected) in [
+            (0o755, [0o700, 0o755, 0o755]),
+            (0o1777, [0o777, 0o700, 0o755]),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let paths = ["", "journal", "foreign"].map(|name| dir.path().join(name));
+            for (path, mode) in paths.iter().zip([mode, 0o755, 0o755]) {
+                std::fs::create_dir_all(path).unwrap();
+                std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+            }
+            LockedDirectory::lock(dir.path()).unwrap();
+            assert_eq!(
+                paths.map(|path| path.metadata().unwrap().mode() & 0o777),
+                expected
+            );
+        }
     }
 
     #[test]

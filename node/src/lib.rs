@@ -32,6 +32,7 @@ pub mod link_streams;
 mod listener;
 mod local_token;
 pub mod output;
+mod private;
 pub mod program;
 pub mod progress;
 mod small_disk;

@@ -9,10 +9,11 @@ use spandrel_runtime::Clock;
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::Cli;
-use crate::commands;
+use crate::{commands, private};
 
 /// Runs the command line of this process. If it starts a node, the node uses this clock.
 pub fn run(clock: Arc<dyn Clock>) -> ExitCode {
+    private::create_private_files();
     let cli = Cli::read();
     log_to_stderr();
     match runtime(&cli)
@@ -32,14 +33,18 @@ pub fn run(clock: Arc<dyn Clock>) -> ExitCode {
 const LEAST_BLOCKING_THREADS: usize = 32;
 const BLOCKING_THREADS_PER_PROCESSOR: usize = 2;
 
-/// A node uses all processors. A client uses one thread, so that the load generator leaves the others to the server.
+/// A node has a worker for each of its cores, and plans with their number (`Env::cores`). A client uses one thread, so that the load generator leaves the others to the server.
 fn runtime(cli: &Cli) -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = if cli.command.is_server() {
         tokio::runtime::Builder::new_multi_thread()
     } else {
         tokio::runtime::Builder::new_current_thread()
     };
-    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let mut processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    if let Some(cores) = cli.command.node_args().and_then(commands::config::cores) {
+        processors = processors.min(cores.get().into());
+        builder.worker_threads(processors);
+    }
     let threads = processors * BLOCKING_THREADS_PER_PROCESSOR;
     builder
         .max_blocking_threads(threads.max(LEAST_BLOCKING_THREADS))
@@ -70,4 +75,30 @@ fn log_to_stderr() {
     subscriber
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
         .init();
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[test]
+    fn a_node_has_the_cores_of_its_flag_or_its_file_and_no_more_than_the_machine() {
+        let workers = |flags: &[&str]| {
+            let words = ["spandrel", "node", "start"].iter().chain(flags);
+            let cli = Cli::try_parse_from(words).ok()?;
+            Some(runtime(&cli).unwrap().metrics().num_workers())
+        };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "cores: 1").unwrap();
+        let all = std::thread::available_parallelism().unwrap().get();
+        assert_eq!(workers(&["--cores", "1"]), Some(1));
+        assert_eq!(
+            workers(&["--config", file.path().to_str().unwrap()]),
+            Some(1)
+        );
+        assert_eq!(workers(&["--cores", "60000"]), Some(all));
+        assert_eq!(workers(&["--cores", "0"]), None);
+    }
 }

@@ -133,7 +133,9 @@ impl ColdNode {
     /// Deletes the objects of a tenant, except for the archives from a bucket on: those are of a new tenant of this name.
     async fn empty_folder(&self, tenant: &TenantId, before: Bucket) -> Result<(), ColdError> {
         let whole = names::tenant_folder(tenant);
-        let days = self.own_store().await?.store.folders(&whole).await?;
+        let store = self.own_store().await?.store;
+        store.delete_unfinished(&whole).await?;
+        let days = store.folders(&whole).await?;
         // Day by day, which bounds each list. The last one shows what lies between the days.
         for folder in days.iter().chain([&whole]) {
             let store = self.own_store().await?.store;

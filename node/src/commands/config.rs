@@ -47,6 +47,12 @@ fn checked(args: NodeArgs) -> anyhow::Result<String> {
     render(&settings)
 }
 
+/// The setting `cores`, which is needed before the others. [`options`] reports a file that cannot be read.
+pub(crate) fn cores(args: &NodeArgs) -> Option<std::num::NonZero<u16>> {
+    let from_file = || NodeSettings::read(args.config.as_ref()?).ok()?.cores;
+    args.settings.cores.or_else(from_file)
+}
+
 /// Merges the settings of a node: flags and environment first, then the file, then the defaults, which depend
 /// on the container and the disk.
 ///

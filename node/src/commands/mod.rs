@@ -116,10 +116,16 @@ impl Command {
     /// Whether the command runs a node.
     #[must_use]
     pub fn is_server(&self) -> bool {
-        matches!(
-            self,
-            Self::Node(cli::NodeCommand::Start(_) | cli::NodeCommand::Join(_))
-        )
+        self.node_args().is_some()
+    }
+
+    /// The settings of the node that it runs.
+    pub(crate) fn node_args(&self) -> Option<&cli::NodeArgs> {
+        match self {
+            Self::Node(cli::NodeCommand::Start(args)) => Some(&args.node),
+            Self::Node(cli::NodeCommand::Join(args)) => Some(&args.node),
+            _ => None,
+        }
     }
 
     /// No arm matches commands that it does not name, so that a new command must choose. All queries have a tenant.

@@ -1,6 +1,7 @@
 //! The settings with which a node starts.
 
 use std::net::SocketAddr;
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ pub struct NodeStartOptions {
     pub data_dir: PathBuf,
     /// Limit on anonymous memory in bytes.
     pub memory_bytes: u64,
+    /// The most cores that the node plans with; `None` for all.
+    pub cores: Option<NonZero<u16>>,
     /// Copies of each span in a new cluster.
     pub replication: u8,
     /// Shards of a new cluster.
@@ -93,6 +96,7 @@ impl NodeStartOptions {
             tls_optional: Some(self.tls_optional),
             data_dir: Some(self.data_dir.clone()),
             memory: Some(format_size(self.memory_bytes)),
+            cores: self.cores,
             replication: Some(self.replication),
             shards: Some(self.shards),
             policy: self.policy.clone(),

@@ -49,6 +49,7 @@ impl NodeSettings {
                 Some(text) => bytes("memory", text)?,
                 None => DEFAULT_MEMORY_BYTES,
             },
+            cores: self.cores,
             replication: self.replication.unwrap_or(3),
             shards: self.shards.unwrap_or(64),
             policy: self.policy,

@@ -1,6 +1,7 @@
 //! The settings of a node as flags, environment and file give them.
 
 use std::net::SocketAddr;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
@@ -71,6 +72,11 @@ pub struct NodeSettings {
     /// limit, at least 480MiB]
     #[arg(long, env = "SPANDREL_MEMORY", value_name = "SIZE")]
     pub memory: Option<String>,
+    /// Cores that the node plans with: for its threads, the width of queries, and the pace of background work [default:
+    /// all that the process may use]
+    #[arg(long, env = "SPANDREL_CORES", value_name = "CORES")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cores: Option<NonZero<u16>>,
     /// Replicas of each span, 1 to 7 and at most one a node; for a new cluster only [default: 3]
     #[arg(long, env = "SPANDREL_REPLICATION", value_name = "COPIES")]
     pub replication: Option<u8>,
@@ -182,6 +188,7 @@ impl NodeSettings {
             tls_optional: self.tls_optional.or(other.tls_optional),
             data_dir: self.data_dir.or(other.data_dir),
             memory: self.memory.or(other.memory),
+            cores: self.cores.or(other.cores),
             replication: self.replication.or(other.replication),
             shards: self.shards.or(other.shards),
             policy: self.policy.or(other.policy),

@@ -91,6 +91,13 @@ impl ColdStore for Bounded {
         self.run(name, |store, name| async move { store.delete(&name).await })
             .await
     }
+
+    async fn delete_unfinished(&self, folder: &str) -> Result<(), StoreError> {
+        self.run(folder, |store, folder| async move {
+            store.delete_unfinished(&folder).await
+        })
+        .await
+    }
 }
 
 #[cfg(test)]

@@ -151,8 +151,15 @@ impl ColdStore for OpenStore {
             return Err(self.failure(&error));
         }
         if let Self::Directory(directory) = self {
-            directory.remove_empty_folders(path.as_ref()).await?;
+            directory.finish_deletion(path.as_ref()).await?;
         }
         Ok(())
+    }
+
+    async fn delete_unfinished(&self, folder: &str) -> Result<(), StoreError> {
+        match self {
+            Self::Cloud(..) => Ok(()),
+            Self::Directory(directory) => directory.delete_unfinished(path(folder)?.as_ref()).await,
+        }
     }
 }

@@ -49,6 +49,42 @@ async fn a_directory_keeps_names_and_leaves_no_empty_folder() {
     }
 }
 
+/// A node was killed between the write of an archive and its renaming, and an erasure left that file.
+#[tokio::test]
+async fn unfinished_writes_are_deleted_beside_objects_and_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = at(dir.path());
+    store.put("t=a/1/5.0", "abc".into()).await.unwrap();
+    let partial = ["t=a/1/5.0#1", "t=a/2/6.0#1", "t=b/1/5.0#1"].map(|name| dir.path().join(name));
+    for path in &partial {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "ab").unwrap();
+    }
+    store.delete_unfinished("t=a").await.unwrap();
+    store.delete_unfinished("t=absent").await.unwrap();
+    assert_eq!(partial.map(|path| path.exists()), [false, false, true]);
+    assert_eq!(store.folders("t=a").await.unwrap(), ["t=a/1"]);
+    assert_eq!(store.get("t=a/1/5.0", 3).await.unwrap(), "abc");
+}
+
+#[tokio::test]
+async fn an_open_store_of_an_earlier_release_is_closed_and_other_files_stay() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("t=a")).unwrap();
+    let paths = ["t=a", "owner", "settings", "notes.txt", ""].map(|name| dir.path().join(name));
+    for path in &paths {
+        if !path.exists() {
+            fs::write(path, "1").unwrap();
+        }
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    at(dir.path()).get("owner", 1).await.unwrap();
+    let modes = paths.map(|path| path.metadata().unwrap().permissions().mode() & 0o777);
+    assert_eq!(modes, [0o700, 0o700, 0o700, 0o755, 0o755]);
+}
+
 #[tokio::test]
 async fn only_the_own_directory_is_created() {
     let dir = tempfile::tempdir().unwrap();

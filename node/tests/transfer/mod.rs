@@ -103,6 +103,27 @@ fn is_empty(directory: &Path) -> bool {
     std::fs::read_dir(directory).unwrap().next().is_none()
 }
 
+/// With the usual umask, other users of the machine could read the files of a node and of an export.
+#[test]
+fn the_files_of_an_export_and_of_a_node_are_private() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let site = Site::start(&[]);
+    site.apply_policy("policies: [{name: all, type: always_sample}]");
+    site.send([plain([1])]);
+    site.export("out", TIMES, 1);
+    for name in [
+        "out",
+        "out/tenant=default",
+        "data",
+        "data/journal",
+        "data/counts/counts.redb",
+    ] {
+        let mode = site.path(name).metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{name}");
+    }
+}
+
 #[test]
 fn exporting_and_importing_gives_the_same_spans() {
     let site = Site::start(&[]);

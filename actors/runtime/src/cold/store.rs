@@ -147,6 +147,10 @@ impl Store {
         counted("delete", STORE_REQUEST_MS, self.0.delete(name)).await
     }
 
+    pub async fn delete_unfinished(&self, folder: &str) -> Result<(), StoreError> {
+        counted("list", STORE_LIST_MS, self.0.delete_unfinished(folder)).await
+    }
+
     /// The id of the cluster that may write to the store; `None` if the store names none.
     pub async fn owner(&self) -> Result<Option<u64>, StoreError> {
         let bytes = match self.get(names::OWNER, OWNER_BYTES).await {

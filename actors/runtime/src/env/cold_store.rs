@@ -51,8 +51,14 @@ pub trait ColdStore: Send + Sync {
     /// The names of the folders directly within a folder, which is the empty name for the whole store.
     async fn folders(&self, folder: &str) -> Result<Vec<String>, StoreError>;
 
-    /// Deletes an object, if it exists.
+    /// Deletes an object, if it exists. The deletion is durable on return.
     async fn delete(&self, name: &str) -> Result<(), StoreError>;
+
+    /// Deletes what unfinished writes have left in a folder and below it, which no list shows. A running write there may fail.
+    /// A bucket keeps nothing of such a write.
+    async fn delete_unfinished(&self, _folder: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// The place of a store.

@@ -122,11 +122,11 @@ impl Env {
         }
     }
 
-    /// The number of cores that the process may use.
+    /// The number of cores that the node plans with. Its runtime has a worker for each.
     #[must_use]
     pub fn cores(&self) -> usize {
         match self.blocking {
-            BlockingMode::Threads => std::thread::available_parallelism().map_or(1, usize::from),
+            BlockingMode::Threads => tokio::runtime::Handle::current().metrics().num_workers(),
             BlockingMode::Inline(_) => SIMULATED_CORES,
         }
     }

@@ -19,7 +19,9 @@ impl ColdNode {
     /// It fails unless the catalogue knows every archive of the tenant.
     pub(in crate::cold) async fn delete_strays(&self, tenant: &TenantId) -> Result<(), ColdError> {
         let (own, mut with_strays) = (self.store_of_leader().await?, Vec::new());
-        for day in own.store.folders(&names::tenant_folder(tenant)).await? {
+        let folder = names::tenant_folder(tenant);
+        own.store.delete_unfinished(&folder).await?;
+        for day in own.store.folders(&folder).await? {
             if !self.strays(&own.store, tenant, &day).await?.is_empty() {
                 with_strays.push(day);
             }
