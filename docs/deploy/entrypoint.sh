@@ -12,6 +12,7 @@
 #
 # SPANDREL_PEERS       link addresses of all nodes, host:port, separated by blanks; this node's own may be among them
 # SPANDREL_PEERS_HTTP  their HTTP addresses, http://host:port: where it is asked whether a peer runs
+# SPANDREL_JOIN_SECRET_FILE or SPANDREL_JOIN_TOKEN  the credential of a node that joins
 # SPANDREL_ORDINAL     this node's ordinal; default: what follows the last `-` of the host name
 # SPANDREL_TAKE_OVER_STORE  a cold store from which a cluster is founded, by `--from-cold URL --take-over`
 # SPANDREL_DATA_DIR    as the program reads it; every other SPANDREL_* setting and all arguments go to the program
@@ -90,6 +91,20 @@ join() {
     exec "$binary" node join $peers "$@"
 }
 
+# Prints nothing if a peer serves, and else its answer. A peer with a certificate for clients is asked again without
+# checking that: it need not name single nodes, and the request has no secret.
+ask() {
+    said=$("$binary" node status --addr "$1" --timeout 3s 2>&1 >/dev/null) && return
+    case $said in
+        *"a token is needed"*) ;;
+        *"speaks TLS"*)
+            said=$(curl --silent --show-error --insecure --noproxy '*' --max-time 3 --write-out ' %{http_code}' "https://${1#*://}/ready" 2>&1) || true
+            [ "${said##* }" = 200 ] || printf '%s' "$said"
+            ;;
+        *) printf '%s' "${said:-no answer}" ;;
+    esac
+}
+
 # Sets `found` to "member" if another node serves, to "empty" if all others ask to join, and else to the reason for
 # waiting. A peer that is silent proves nothing: its directory may hold the cluster.
 ask_the_others() {
@@ -98,13 +113,12 @@ ask_the_others() {
     set -- $peers_http
     shift
     for peer in "$@"; do
-        said=$("$binary" node status --addr "$peer" --timeout 3s 2>&1 >/dev/null) || case $said in
-            *"its directory is empty"*) continue ;;
-            *"a token is needed"*) ;;
-            *) found="$peer: $said" && continue ;;
+        said=$(ask "$peer")
+        case $said in
+            '') found=member && return ;;
+            *"its directory is empty"*) ;;
+            *) found="$peer: $said" ;;
         esac
-        found=member
-        return
     done
 }
 

@@ -15,14 +15,17 @@ replicas: 3
 maintenance: false
 
 # Who replaces the pods after an upgrade or a rollback has changed them.
-#   job         The hook NAME-rollout, which never stops a pod while another is away, unless the new image speaks
-#               another protocol. Its Role lets it list the pods of the namespace and stop those of this release, and
-#               it must reach the API server and port 3200 of the pods.
+#   job         The hook NAME-rollout-HASH, which never stops a pod while another is away, unless the new image speaks
+#               another protocol. It fails if the cluster refuses a setting. Its Role lets it list the pods of the
+#               namespace, stop those of this release and read the log of pod 0, and it must reach the API server and
+#               port 3200 of the pods.
 #   manual      Nobody: you delete each pod yourself. Helm's --no-hooks does the same for one command.
 #   kubernetes  The rolling update of the StatefulSet, which needs neither hooks nor a Role. Depending on the version of
 #               Kubernetes, it stops a pod while another is away, or waits until you delete a broken one.
 # The default is job.
 rollout: ""
+# The job fails after so many seconds. The default is 900 for each node.
+rolloutSeconds: 0
 
 # With true each node takes its zone from the label topology.kubernetes.io/zone of its pod, which Kubernetes copies from
 # the machine since 1.35. Without the label a node has no zone. The scheduler prefers to spread the pods over the zones,
@@ -44,12 +47,19 @@ founding:
 joining:
   # The Secret whose key `secret` lets pods join. You create it; the default name is NAME-join.
   secretName: ""
-  # A Secret with ca.pem, node.pem and node.key, for TLS between the nodes.
+  # Links between nodes are always encrypted. For certificates of your own: a Secret with ca.pem, node.pem and node.key.
   tlsSecretName: ""
+
+# TLS for clients. Without it their tokens and spans cross the network in the clear.
+tls:
+  # A Secret with tls.crt and tls.key, as cert-manager writes it. Nodes read a renewed certificate without a restart.
+  secretName: ""
+  # With true plain text works too, until all clients use https://.
+  optional: false
 
 # Pod 0 applies these settings to the cluster, and no pod restarts for them. An empty one is left as it is.
 settings:
-  # Such as 14d. It is not shortened this way, because that deletes traces.
+  # Such as 14d. Neither this retention nor a tenant's is shortened by values, because that deletes traces.
   retention: ""
   # The texts of the files for `spandrel policy apply`, `rules apply` and `tenant apply`.
   policy: ""
@@ -76,6 +86,8 @@ monitoring:
   # The Secret whose key `token` is one of `spandrel token create --role read --tenant '*'`. The default name is
   # NAME-metrics, and with the access mode open there is none.
   tokenSecretName: ""
+  # How Prometheus checks the certificate of tls.secretName. By default by its ca.crt, for the name NAME.NAMESPACE.svc.
+  tlsConfig: {}
   alerts: false
   dashboard: false
   # The labels by which Prometheus selects the PodMonitor and the PrometheusRule.
@@ -109,6 +121,7 @@ serviceAccount:
   annotations: {}
 
 resources:
+  # The node plans with these cores, rounded up.
   requests: {cpu: "2", memory: 2Gi}
   # The node takes half of it; the rest is page cache.
   limits: {memory: 2Gi}

@@ -11,17 +11,38 @@ fn read(path: &str) -> String {
 
 const IMAGE: &str = concat!("spandrel:", env!("CARGO_PKG_VERSION"));
 
-/// Node 0 had no join token, so it could not come back after its volume was lost.
+/// Node 0 founded a second cluster when it had lost its volume and started before the others. `chaos/tests/helm` shows
+/// what the entry script does with these variables.
 #[test]
-fn every_node_of_the_compose_file_can_join() {
+fn the_nodes_of_the_compose_file_found_one_cluster_with_a_secret_of_their_own() {
     let compose: Value = serde_saphyr::from_str(&read("docs/deploy/compose.yaml")).unwrap();
     let services = compose["services"].as_object().unwrap();
-    assert_eq!(services.len(), 3);
-    for (name, service) in services {
-        assert_eq!(service["image"], IMAGE);
-        let token = &service["environment"]["SPANDREL_JOIN_TOKEN"];
-        assert!(token.is_string(), "{name}");
+    assert_eq!(services.len(), 4);
+    assert!(services.values().all(|service| service["image"] == IMAGE));
+    for node in ["node-0", "node-1", "node-2"].map(|name| &services[name]) {
+        assert_eq!(node["environment"]["SPANDREL_FOUND"], "if-all-empty");
+        assert_eq!(
+            node["environment"]["SPANDREL_JOIN_SECRET_FILE"],
+            "/join/secret"
+        );
+        assert_eq!(node["volumes"][1], "join:/join:ro");
     }
+
+    let script = services["join-secret"]["entrypoint"][2].as_str().unwrap();
+    let secret_in = |volume: &Path| {
+        let script = script.replace("/data", volume.to_str().unwrap());
+        assert!(
+            Command::new("sh")
+                .args(["-c", &script])
+                .status()
+                .unwrap()
+                .success()
+        );
+        std::fs::read_to_string(volume.join("secret")).unwrap()
+    };
+    let volumes = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, again, other] = [0, 0, 1].map(|volume| secret_in(volumes[volume].path()));
+    assert!(first.len() == 64 && first == again && first != other);
 }
 
 #[test]

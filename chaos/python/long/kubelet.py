@@ -9,12 +9,13 @@ import http.server
 import os
 import pathlib
 import shutil
+import ssl
 import threading
 import time
 from collections.abc import Callable
 from typing import Literal
 
-from nodes import Json
+from nodes import HOST, Json
 
 from .control_plane import ControlPlane
 from .programs import background
@@ -43,6 +44,25 @@ class HeldNode(http.server.BaseHTTPRequestHandler):
         self.send_response(http.HTTPStatus.SERVICE_UNAVAILABLE)
         self.end_headers()
         self.wfile.write(source.partition("Self::OtherProtocol =>")[2].split('"')[1].encode())
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class LogServer(http.server.HTTPServer):
+    """The port of the kubelets, at which the API server reads the log of a container."""
+
+    log: Callable[[], str]
+
+
+class LogReader(http.server.BaseHTTPRequestHandler):
+    server: LogServer
+
+    def do_GET(self) -> None:
+        is_of_settings = self.path.partition("?")[0].endswith("/spandrel-0/settings")
+        self.send_response(http.HTTPStatus.OK)
+        self.end_headers()
+        self.wfile.write(self.server.log().encode() if is_of_settings else b"")
 
     def log_message(self, *_: object) -> None:
         pass
@@ -86,6 +106,25 @@ class Kubelet:
         self.stack.callback(server.shutdown)
         self.fate = lambda _, own: "held" if own == new_tag and any(tag(pod) != own for pod in self.pods.values()) else "ready"
 
+    def judge_settings(self, outcome: Callable[[dict[str, str]], str]) -> None:
+        """From now on the log of pod 0 has this outcome for the files of its settings."""
+
+        def log() -> str:
+            files = self.plane.ask("GET", f"{self.path}/configmaps/spandrel-files")["data"]
+            return f"settings {files['version']} are {outcome(files)}\n"
+
+        server = self.stack.enter_context(LogServer((HOST, 0), LogReader))
+        server.log = log
+        # The API server does not check the certificates of kubelets, so its own will do.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.plane.authority, self.plane.authority.with_suffix(".key"))
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.stack.callback(server.shutdown)
+        endpoints = {"kubeletEndpoint": {"Port": server.server_port}}
+        status = {"addresses": [{"type": "InternalIP", "address": HOST}], "daemonEndpoints": endpoints}
+        self.plane.ask("PATCH", f"/api/v1/nodes/{ZONES[0]}/status", {"status": status})
+
     def serving(self) -> dict[int, str]:
         """The image tags of the pods that are ready."""
         return {at: tag(pod) for at, pod in self.pods.items() if was_ready(pod) and not is_stopping(pod)}
@@ -98,6 +137,9 @@ class Kubelet:
                 self.step_node(pod)
             else:
                 self.step_job(pod)
+        # Helm deletes an earlier job of the same name. Those of other names go on.
+        for uid in self.jobs.keys() - {pod["metadata"]["uid"] for pod in listed if not is_stopping(pod)}:
+            self.jobs[uid][0].close()
 
     def change(self, method: str, pod: Json, below: str, body: Json) -> None:
         """The pod may have gone, or have got a successor, since it was listed."""
@@ -142,12 +184,10 @@ class Kubelet:
             life = self.stack.enter_context(contextlib.ExitStack())
             self.jobs[uid] = life, life.enter_context(background(self.turn, *self.command_of(pod)))
             self.change("PATCH", pod, "/status", {"status": {"phase": "Running"}})
-            # A job has one pod at a time, and Helm has deleted the job before.
-            for other, (ended, _) in self.jobs.items():
-                if other != uid:
-                    ended.close()
         elif pod["status"]["phase"] == "Running" and (code := self.jobs[uid][1]()) is not None:
-            self.change("PATCH", pod, "/status", {"status": {"phase": "Failed" if code else "Succeeded"}})
+            ended = {"terminated": {"exitCode": code}}
+            container = {"name": "rollout", "ready": False, "restartCount": 0, "image": "", "imageID": "", "state": ended}
+            self.change("PATCH", pod, "/status", {"status": {"phase": "Failed" if code else "Succeeded", "containerStatuses": [container]}})
 
     def command_of(self, pod: Json) -> list[str]:
         """Writes the files that the pod would find, with a real token of its service account."""

@@ -61,6 +61,10 @@ class Release:
         self.until("pod 0 is evicted", lambda: self.evict(0))
         self.until("pod 0 is back, and broken", lambda: "broken" in self.kubelet.states.values() and self.kubelet.stopped == [0])
 
+    def failures_of_jobs(self) -> set[str]:
+        jobs = self.plane.ask("GET", f"/apis/batch/v1/namespaces/{self.kubelet.namespace}/jobs")["items"]
+        return {condition.get("reason") for job in jobs for condition in job["status"].get("conditions", [])}
+
     def expect(self, serving: dict[int, str], stopped: list[int]) -> None:
         found = self.kubelet.serving(), self.kubelet.stopped
         require(found == (serving, stopped), f"{serving} serve after {stopped} were stopped: it is {found}")
@@ -92,7 +96,7 @@ def upgrade_while_pod_0_is_evicted(release: Release) -> None:
     release.install()
     release.lose_pod_0()
     # A change that restarts no pod does not wait.
-    release.helm(*UPGRADE, "--set=settings.retention=9d")
+    release.helm(*UPGRADE, "--set=networkPolicy.enabled=false")
     release.helm(*TO_NEW, SOON, expected=1)
     release.expect({1: "old", 2: "old"}, [0, 0])
     release.kubelet.fate = lambda _at, _tag: "ready"
@@ -148,6 +152,23 @@ def upgrade_without_the_job(release: Release) -> None:
     release.expect({**ALL_OLD, 1: "new"}, [1])
 
 
+def a_refused_setting_fails_helm(release: Release) -> None:
+    release.kubelet.judge_settings(lambda files: "applied" if files["retention"] == "9d" else "refused: retention")
+    release.install("--set=settings.retention=9d")
+    release.helm(*UPGRADE, "--set=settings.retention=8d", expected=1)
+    require("PodFailurePolicy" in release.failures_of_jobs(), "the job fails at its first try")
+    release.helm(*ROLLBACK)
+    release.expect(ALL_OLD, [])
+
+
+def the_job_ends_at_its_deadline(release: Release) -> None:
+    release.install()
+    release.kubelet.fate = lambda _, tag: "broken" if tag == "new" else "ready"
+    release.helm(*TO_NEW, "--set=rolloutSeconds=10", expected=1)
+    require("DeadlineExceeded" in release.failures_of_jobs(), "the job gives up")
+    release.expect({0: "old", 1: "old"}, [2])
+
+
 def upgrade_from_the_released_chart(release: Release) -> None:
     archive = release.place / "released.tar"
     release.turn.run("git", "archive", f"--output={archive}", RELEASED, CHART)
@@ -188,6 +209,7 @@ CHECKS = {
     for check in (
         upgrade_and_rollback_with_zones_under_a_quota, upgrade_while_pod_0_is_evicted, pod_0_fails_during_an_upgrade,
         rollback_while_pod_1_restarts, rollback_while_the_newest_pod_crashes, rollback_after_all_pods_have_failed,
+        a_refused_setting_fails_helm, the_job_ends_at_its_deadline,
         upgrade_without_the_job, upgrade_from_the_released_chart, the_rolling_update_of_kubernetes_is_caught,
     )
 }

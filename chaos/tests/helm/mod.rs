@@ -123,9 +123,89 @@ fn values_reach_the_pods() {
     assert_eq!(claim["apiVersion"], "v1");
     assert_eq!(claim["kind"], "PersistentVolumeClaim");
 
+    let mut variables = items(&node["env"]).iter();
+    let cores = variables.find(|one| one["name"] == "SPANDREL_CORES");
+    assert_eq!(
+        cores.unwrap()["valueFrom"]["resourceFieldRef"]["resource"],
+        "requests.cpu"
+    );
+    let unbounded = helm.render(&json!({"resources": null}));
+    assert!(!unbounded.pod().to_string().contains("SPANDREL_CORES"));
+
     let without_store = json!({"founding": {"fromCold": true}});
     let refused = helm.run(&["template", "traces"], &without_store);
     assert!(refused.unwrap_err().contains("needs the store in cold.url"));
+}
+
+#[test]
+fn a_certificate_for_clients_reaches_the_nodes_the_probe_and_prometheus() {
+    let Some(helm) = Helm::find() else { return };
+    let values = json!({"tls": {"secretName": "traces-tls"}, "monitoring": {"podMonitor": true}});
+    let objects = helm.render(&values);
+    let (pod, node) = (objects.pod(), &objects.pod()["containers"][0]);
+    let named = |list: &Value, name: &str| {
+        items(list)
+            .iter()
+            .find(|one| one["name"] == name)
+            .unwrap()
+            .clone()
+    };
+    assert_eq!(
+        named(&pod["volumes"], "client-tls")["secret"]["secretName"],
+        "traces-tls"
+    );
+    let mount = named(&node["volumeMounts"], "client-tls");
+    for (variable, file) in [
+        ("SPANDREL_TLS_CERT", "tls.crt"),
+        ("SPANDREL_TLS_KEY", "tls.key"),
+    ] {
+        let path = format!("{}/{file}", text(&mount["mountPath"]));
+        assert_eq!(named(&node["env"], variable)["value"], path);
+    }
+    assert_eq!(node["readinessProbe"]["httpGet"]["scheme"], "HTTPS");
+    let endpoint = &objects.spec("PodMonitor")["podMetricsEndpoints"][0];
+    assert_eq!(endpoint["scheme"], "https");
+    assert_eq!(
+        endpoint["tlsConfig"]["serverName"],
+        "traces-spandrel.default.svc"
+    );
+
+    for (values, is_clear) in [(values, false), (json!({"tls": null}), true)] {
+        let notes = helm
+            .run(&["install", "traces", "--dry-run=client"], &values)
+            .unwrap();
+        assert_eq!(notes.contains("network in the clear"), is_clear);
+    }
+}
+
+#[tokio::test]
+async fn older_values_shorten_no_retention_and_the_log_tells_the_job() {
+    let Some(helm) = Helm::find() else { return };
+    let render = |retention: &str| {
+        helm.render(&json!({
+            "replicas": 1,
+            "founding": {"shards": 4},
+            "node": {"diskReserve": "0B"},
+            "settings": {"retention": retention, "tenants": format!("tenants: {{shop: {{retention: {retention}}}}}")},
+        }))
+    };
+    let verdict = async |pods: &Pods, outcome: &str| {
+        let files = pods
+            .objects
+            .named("ConfigMap", &json!("traces-spandrel-files"));
+        let line = format!("settings {} are {outcome}", text(&files["data"]["version"]));
+        pods.until(&line, async || pods.log(0, "settings").contains(&line))
+            .await;
+    };
+    let mut pods = Pods::new(render("9d"), 1);
+    pods.start(0);
+    verdict(&pods, "applied").await;
+    pods.objects = render("8d");
+    pods.write_volumes(0);
+    verdict(&pods, "refused").await;
+    for line in ["spandrel retention show", "spandrel tenant export"] {
+        pods.until_printed(0, line, "9d").await;
+    }
 }
 
 /// Real nodes catch up too fast to be seen, so a script prints the status in their place.

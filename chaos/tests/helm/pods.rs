@@ -121,6 +121,9 @@ impl Pods {
         for variable in items(&container["env"]) {
             let mut value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => format!("{NAME}-{pod}"),
+                _ if variable["valueFrom"]["resourceFieldRef"]["resource"] == "requests.cpu" => {
+                    text(&container["resources"]["requests"]["cpu"]).to_owned()
+                }
                 _ => text(&variable["value"]).to_owned(),
             };
             for (earlier, known) in &variables {

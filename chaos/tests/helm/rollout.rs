@@ -1,6 +1,7 @@
 //! The job that replaces the pods: when the chart has it, and which step it chooses. `.ci/long kubernetes` runs it
 //! against an API server.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -15,7 +16,7 @@ fn the_job_replaces_the_pods_unless_the_values_forbid_it() {
         (json!({}), "OnDelete", true),
         // `--reuse-values` passes those of an earlier chart, which may lack these.
         (
-            json!({"rollout": null, "helperResources": null}),
+            json!({"rollout": null, "helperResources": null, "rolloutSeconds": null, "tls": null}),
             "OnDelete",
             true,
         ),
@@ -42,6 +43,33 @@ fn the_job_replaces_the_pods_unless_the_values_forbid_it() {
     let script = text(&items(&job["spec"]["containers"][0]["command"])[1]);
     let script = text(&files[script.rsplit('/').next().unwrap()]);
     assert!(script.contains("/next-step.jq") && files["next-step.jq"].is_string());
+}
+
+/// With `helm template | kubectl apply` the job had one name, and so ran only once. Under Argo CD it waited without end.
+#[test]
+fn the_job_has_a_deadline_and_a_name_for_each_change() {
+    let Some(helm) = Helm::find() else { return };
+    let changes = [
+        json!({}),
+        json!({"image": {"tag": "new"}}),
+        json!({"settings": {"retention": "9d"}}),
+        json!({"rolloutSeconds": 60}),
+    ];
+    let jobs = changes.map(|values| {
+        let mut objects = helm.render(&values).0.into_iter();
+        objects.find(|object| object["kind"] == "Job").unwrap()
+    });
+    let names = jobs.iter().map(|job| text(&job["metadata"]["name"]));
+    assert_eq!(BTreeSet::from_iter(names).len(), jobs.len());
+    let deadlines = jobs
+        .each_ref()
+        .map(|job| job["spec"]["activeDeadlineSeconds"].as_u64().unwrap());
+    assert_eq!(deadlines, [2_700, 2_700, 2_700, 60]);
+    // An installation without settings does not wait for its pods, which may wait for their Secret.
+    let hooks = jobs
+        .each_ref()
+        .map(|job| text(&job["metadata"]["annotations"]["helm.sh/hook"]).contains("post-install"));
+    assert_eq!(hooks, [false, false, true, false]);
 }
 
 #[test]

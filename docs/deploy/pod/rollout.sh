@@ -1,7 +1,8 @@
 #!/bin/sh
 # Replaces the outdated pods of the StatefulSet $1, so that no pod stops while another is away. Kubernetes' own rolling
 # update cannot do that: it either ignores the pods of lower ordinals, or never replaces a broken pod. If the first new
-# pod says that it speaks another protocol, all the others are replaced at once.
+# pod says that it speaks another protocol, all the others are replaced at once. It then waits for pod 0 to apply the
+# settings, and exits with 3 if the cluster refuses one.
 #
 # Each step follows from what the API server says now, so the script may be stopped, repeated, or run twice at once.
 set -eu
@@ -55,7 +56,8 @@ is_held_back() {
     for host in $(printf '%s\n%s\n' "$statefulset" "$list" | jq --raw-output '.status.updateRevision as $current | input.items[]
         | select(.metadata.labels["controller-revision-hash"] == $current and all(.status.conditions[]?; .type != "Ready" or .status != "True"))
         | .status.podIP // empty | if contains(":") then "[\(.)]" else . end'); do
-        case $(curl --silent --globoff --noproxy '*' --max-time 3 "http://$host:3200/ready") in
+        # The pod may serve by TLS, with a certificate that does not name its address. The request has no secret.
+        case $(curl --silent --globoff --noproxy '*' --max-time 3 --insecure "http://$host:3200/ready" "https://$host:3200/ready") in
             *"speak another protocol"*) return 0 ;;
         esac
     done
@@ -82,3 +84,14 @@ while :; do
     sleep 1
 done
 echo "all pods have the current template"
+
+# The file exists if the values have settings. Only pod 0 has a token to apply them, and its log has the outcome.
+while version=$(cat "$(dirname "$0")/version" 2>/dev/null); do
+    verdict=$(ask "$pods/$name-0/log?container=settings" --fail 2>/dev/null | grep '^settings [0-9a-f]* are ' | tail -n 1)
+    case $verdict in
+        "settings $version are applied") tell "$verdict" && break ;;
+        "settings $version are refused"*) tell "$verdict" && exit 3 ;;
+        *) tell "waiting for $name-0 to apply the settings" ;;
+    esac
+    sleep 1
+done

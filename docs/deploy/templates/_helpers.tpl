@@ -36,6 +36,22 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- .Values.rollout | default "job" -}}
 {{- end -}}
 
+{{- define "spandrel.tlsSecret" -}}
+{{- (.Values.tls).secretName | default "" -}}
+{{- end -}}
+
+{{/* The files of the settings that pod 0 applies. */}}
+{{- define "spandrel.settings" -}}
+{{- range $setting, $text := .Values.settings }}
+{{- with $text }}
+{{ $setting }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- with .Values.cold.url }}
+cold: {{ printf "%s %s\n" $.Values.cold.after . | toJson }}
+{{- end }}
+{{- end -}}
+
 {{- define "spandrel.helperResources" -}}
 {{- $small := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "cpu" "500m" "memory" "128Mi") -}}
 {{- .Values.helperResources | default $small | toJson -}}

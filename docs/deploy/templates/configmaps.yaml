@@ -36,11 +36,7 @@ metadata:
   labels: {{- include "spandrel.labels" . | nindent 4 }}
 data:
   {{- (.Files.Glob "pod/*").AsConfig | nindent 2 }}
-  {{- range $setting, $text := .Values.settings }}
-  {{- with $text }}
-  {{ $setting }}: {{ toJson . }}
-  {{- end }}
-  {{- end }}
-  {{- with .Values.cold.url }}
-  cold: {{ printf "%s %s\n" $.Values.cold.after . | toJson }}
+  {{- with include "spandrel.settings" . | trim }}
+  {{- nindent 2 . }}
+  version: {{ sha256sum . | trunc 16 | quote }}
   {{- end }}

@@ -14,6 +14,11 @@ spec:
   podMetricsEndpoints:
     - port: http
       path: /metrics
+      {{- with include "spandrel.tlsSecret" . }}
+      {{- $own := dict "serverName" (printf "%s.%s.svc" $name $.Release.Namespace) "ca" (dict "secret" (dict "name" . "key" "ca.crt")) }}
+      scheme: https
+      tlsConfig: {{ $.Values.monitoring.tlsConfig | default $own | toJson }}
+      {{- end }}
       # The alert rules name this job.
       relabelings: [{action: replace, targetLabel: job, replacement: spandrel}]
       {{- if or .Values.monitoring.tokenSecretName (ne .Values.founding.access "open") }}

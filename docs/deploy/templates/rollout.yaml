@@ -22,6 +22,7 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ quote $name }}]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ toJson $pods }}}
+  - {apiGroups: [""], resources: [pods/log], verbs: [get], resourceNames: [{{ first $pods | quote }}]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -34,19 +35,32 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-rol
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-rollout, namespace: {{ .Release.Namespace | quote }}}
 ---
+{{- $seconds := .Values.rolloutSeconds | default (mul 900 .Values.replicas) | int64 }}
+{{- $inputs := list $seconds }}
+{{- range list "statefulset.yaml" "configmaps.yaml" }}
+{{- $inputs = append $inputs (include (printf "%s/%s" $.Template.BasePath .) $) }}
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-rollout
+  # Without Helm's hooks a job runs once, so each change of the pods or the settings needs another name.
+  name: {{ trunc 46 $name }}-rollout-{{ toJson $inputs | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "spandrel.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: post-upgrade,post-rollback
-    # The job stays until the next one, so it keeps its log, and goes on after Helm's timeout.
+    helm.sh/hook: {{ if include "spandrel.settings" . }}post-install,{{ end }}post-upgrade,post-rollback
+    # The job goes on after Helm's timeout.
     helm.sh/hook-delete-policy: before-hook-creation
     # Argo CD would else run it only once all pods are ready, and so never replace a broken one.
     argocd.argoproj.io/hook: Sync
 spec:
+  # Argo CD applies no further commit while the job waits for a broken pod.
+  activeDeadlineSeconds: {{ $seconds }}
+  # A change that is reverted needs the name of an earlier job again.
+  ttlSecondsAfterFinished: 300
+  # Another try does not mend a refused setting.
+  podFailurePolicy:
+    rules: [{action: FailJob, onExitCodes: {operator: In, values: [3]}}]
   template:
     metadata:
       {{- /* With the labels of a node it would count in the services and the disruption budget. A mesh's sidecar would keep it from ending. */}}

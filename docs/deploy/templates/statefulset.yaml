@@ -1,4 +1,5 @@
-{{- $name := include "spandrel.name" . -}}
+{{- $name := include "spandrel.name" . }}
+{{- $tlsSecret := include "spandrel.tlsSecret" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -86,6 +87,16 @@ spec:
             {{- if .Values.joining.tlsSecretName }}
             - {name: SPANDREL_LINK_TLS_DIR, value: /etc/spandrel/tls}
             {{- end }}
+            {{- if $tlsSecret }}
+            - {name: SPANDREL_TLS_CERT, value: /etc/spandrel/client-tls/tls.crt}
+            - {name: SPANDREL_TLS_KEY, value: /etc/spandrel/client-tls/tls.key}
+            - {name: SPANDREL_TLS_OPTIONAL, value: {{ .Values.tls.optional | default false | quote }}}
+            {{- end }}
+            {{- /* Kubernetes takes the limit as the request if that is missing. */}}
+            {{- if or ((.Values.resources).requests).cpu ((.Values.resources).limits).cpu }}
+            - name: SPANDREL_CORES
+              valueFrom: {resourceFieldRef: {resource: requests.cpu, divisor: "1"}}
+            {{- end }}
             {{- if .Values.zones }}
             - name: SPANDREL_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
@@ -113,7 +124,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 1000000
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: /ready, port: http{{ if $tlsSecret }}, scheme: HTTPS{{ end }}}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -123,6 +134,9 @@ spec:
             - {name: join, mountPath: /etc/spandrel/join, readOnly: true}
             {{- if .Values.joining.tlsSecretName }}
             - {name: tls, mountPath: /etc/spandrel/tls, readOnly: true}
+            {{- end }}
+            {{- if $tlsSecret }}
+            - {name: client-tls, mountPath: /etc/spandrel/client-tls, readOnly: true}
             {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
@@ -143,6 +157,10 @@ spec:
           secret: {secretName: {{ include "spandrel.joinSecret" . | quote }}}
         {{- with .Values.joining.tlsSecretName }}
         - name: tls
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        {{- with $tlsSecret }}
+        - name: client-tls
           secret: {secretName: {{ quote . }}}
         {{- end }}
         {{- with .Values.extraVolumes }}
