@@ -287,6 +287,12 @@ pub const DRY_RUN_RETRY_MS: u64 = 10_000;
 pub const MAX_DRY_RUN_OPERATION_KEYS: usize = 20_000;
 /// Blocks whose pages give the disk bytes of a span: the current one may be nearly empty.
 pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;
+/// Milliseconds in which a request of an erasure reads its traces for their names. It must end within a client's 10 s.
+pub const ERASURE_READ_MS: u64 = 5_000;
+/// Traces that it reads at once, so that the delays of an object store overlap.
+pub const ERASURE_READS_AT_ONCE: usize = 8;
+/// Milliseconds between two looks for blocks that have only summaries of a deleted tenant.
+pub const DELETED_SUMMARIES_MS: u64 = 10_000;
 /// Milliseconds between two looks for work while an erasure is under way.
 pub const ERASURE_ROUND_MS: u64 = 500;
 /// The least time between two reports of progress in milliseconds: each is a change of the settings.

@@ -364,6 +364,11 @@ impl Node {
                 member: self.member.clone(),
             },
             cold: self.cold(),
+            names: crate::erasure::NameFinder {
+                shared: Arc::clone(&self.shared),
+                query: self.query(),
+                counts: Arc::clone(&self.counts),
+            },
             recovery_window_seconds: self.options.recovery_window_seconds,
         })
     }

@@ -174,6 +174,7 @@ pub(crate) async fn start_actors(
         changes: changes.clone(),
         pages: pages.clone(),
         cold: Arc::clone(&cold),
+        counts: Arc::clone(&counts),
         options: Arc::clone(&options),
     };
     shared.spawn_job("erasure", eraser.run());

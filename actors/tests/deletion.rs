@@ -1,5 +1,6 @@
 //! Tenants are deleted, and their limit on stored bytes counts archives.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -11,6 +12,8 @@ use spandrel_model::tenancy::{
 };
 use spandrel_runtime::Clock;
 use spandrel_storage::archive::names;
+use spandrel_storage::block::{BlockOptions, BlockStore};
+use spandrel_storage::disk::RealDisk;
 
 use crate::limits::apply;
 use crate::support::cold::{URL, manifests, move_now, turn_on};
@@ -104,6 +107,36 @@ async fn a_deleted_tenant_loses_everything_and_its_name_is_free_later() {
     node.send(&shop, &[span(4, 1, 0)]).await;
     assert!(node.find(&shop, 4).await.is_some());
     node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_blocks_lose_the_summaries_of_a_deleted_tenant() {
+    let cluster = Cluster::new();
+    let node = cluster.test_node(cluster.found().await);
+    let (tenants, shop, team) = (node.node.tenants(), shop(), TenantId::default());
+    apply(tenants.as_ref(), "tenants: {shop: {}}").await;
+    keep(&[&node], &shop, 1).await;
+    keep(&[&node], &team, 2).await;
+    tenants
+        .delete(&Author::default(), &shop, true)
+        .await
+        .unwrap();
+    cluster.clock.jump(HOUR + HOUR / 2);
+    pass(90).await;
+    assert_eq!(node.search(&team, SearchFilter::default()).await.len(), 1);
+    drop(tenants);
+    node.node.stop().await;
+
+    let (disk, dir) = (Arc::new(RealDisk), cluster.data_dir(1).join("blocks"));
+    let options = BlockOptions {
+        boot: 90,
+        ..BlockOptions::default()
+    };
+    let blocks = BlockStore::open(disk, &dir, options).unwrap();
+    let all = blocks.buckets().unwrap().into_iter();
+    let summaries = all.flat_map(|block| blocks.summaries(block.bucket, 0, 10).unwrap());
+    let owners = Vec::from_iter(summaries.map(|(_, summary)| summary.tenant.clone()));
+    assert_eq!(owners, [team]);
 }
 
 #[tokio::test(start_paused = true)]

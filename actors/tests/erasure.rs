@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
+use spandrel_model::batch::SpanKind;
 use spandrel_model::cold::AdoptRequest;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter};
 use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::services::Grouping;
 use spandrel_model::settings::Restore;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::tenancy::Author;
@@ -33,7 +35,7 @@ fn leak(trace: u8, id: u8) -> Sent {
     }
 }
 
-async fn erase(node: &TestNode, traces: &[u8]) -> Result<(), PortError> {
+async fn erase(node: &TestNode, traces: &[u8]) -> Result<usize, PortError> {
     let ids = Vec::from_iter(traces.iter().copied().map(trace_id));
     node.node
         .tenants()
@@ -314,4 +316,65 @@ async fn a_backup_that_adopts_the_store_erases_the_traces_too() {
     assert_eq!(places(&cluster, &[COPY]), [].into());
     assert_eq!(searched(&copy, &shop()).await, [1, 2, 3, 4, 5].into());
     copy.node.stop().await;
+}
+
+/// The operations of a node's statistics with their services and calls, in lines.
+async fn operations(node: &TestNode) -> BTreeSet<String> {
+    let mut request = crate::counts::request(node, &shop());
+    request.by = Grouping {
+        operation: true,
+        ..Grouping::default()
+    };
+    let answer = node.node.query().statistics(request).await.unwrap();
+    let series = answer.series.iter();
+    let lines = series.map(|one| {
+        let operation = one.operation.as_deref().unwrap_or_default();
+        format!("{} {operation} {}", one.service, one.tally.calls())
+    });
+    lines.collect()
+}
+
+/// A client had named its span after an address with a token, which statistics and metrics showed after the erasure.
+#[tokio::test(start_paused = true)]
+async fn a_name_leaves_the_counts_of_all_nodes_with_its_last_trace() {
+    let cluster = Cluster::new();
+    let [first, second, third] = three(&cluster).await;
+    let server = |trace, service, name| Sent {
+        service,
+        name,
+        kind: SpanKind::Server,
+        ..span(trace, 1, 0)
+    };
+    let spans = [
+        server(1, "shop", "cart"),
+        server(11, "shop", "cart"),
+        server(12, "shop", SECRET),
+        server(13, "shop", SECRET),
+    ];
+    first.send(&shop(), &spans).await;
+    pass(30).await;
+    assert!(places(&cluster, &[3]).contains("3/counts"));
+    third.node.stop().await;
+    pass(15).await;
+
+    assert_eq!(erase(&first, &[11, 12]).await.unwrap(), 0);
+    pass(15).await;
+    let shared = ["shop cart 2".to_owned(), format!("shop {SECRET} 2")];
+    assert_eq!(operations(&second).await, shared.into());
+    // The edge of trace 14 is counted only after its erasure.
+    first.send(&shop(), &[server(14, SECRET, "cart")]).await;
+    assert_eq!(erase(&second, &[13, 14]).await.unwrap(), 0);
+    pass(15).await;
+    let third = cluster.test_node(cluster.restart(3).await);
+    await_end(&first).await;
+    pass(60).await;
+
+    assert_eq!(places(&cluster, &[1, 2, 3]), [].into());
+    let left = ["shop cart 2", "shop (other) 2", "(other) cart 1"].map(str::to_owned);
+    for node in [&first, &second, &third] {
+        assert_eq!(operations(node).await, left.clone().into());
+        let totals = node.node.query().service_totals(&shop()).await.unwrap();
+        assert!(!format!("{totals:?}").contains(SECRET), "{totals:?}");
+    }
+    stop_all([first.node, second.node, third.node]).await;
 }

@@ -170,7 +170,9 @@ fn main() {
                 .records_after(&known.revisions, begun, 512 << 10)
                 .unwrap();
             has_more = copied.has_more;
-            store.add_copied(known.own, copied, &mut partial).unwrap();
+            store
+                .add_copied(known.own, copied, &mut partial, &Default::default())
+                .unwrap();
         }
     }
     println!(

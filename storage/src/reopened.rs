@@ -55,6 +55,17 @@ impl<F> Reopened<F> {
         Ok(())
     }
 
+    /// Closes the files, and takes others. They stay closed if that fails.
+    pub(crate) fn replace(
+        &self,
+        new: impl FnOnce() -> Result<F, BlockError>,
+    ) -> Result<(), BlockError> {
+        let mut files = self.0.write();
+        *files = None;
+        *files = Some(new()?);
+        Ok(())
+    }
+
     /// Runs work on the files; `None` if they are closed. An error closes them, because redb must be opened again.
     /// `on_close` then runs before anyone can open them.
     pub(crate) fn using<T>(

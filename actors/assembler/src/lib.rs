@@ -40,7 +40,7 @@ pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
 pub use found::{ResultFacts, Sampling};
 pub use listing::{LiveTrace, PartialTrace, PartialTraces};
 pub use paging::{KeptTrace, PagedTrace, PagingBacklog, PagingScope};
-pub use reopened::{History, Reach, Reopen};
+pub use reopened::{History, Reach, Recount, Reopen};
 pub use replicas::ResyncTrace;
 pub use settings::CompiledSettings;
 pub use shipped::{Behind, Differs, ShippedTrace};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::Minute;
+use spandrel_model::tenancy::Erasure;
 use spandrel_runtime::Stage;
 use spandrel_runtime::wire::counts_request::Body;
 use spandrel_runtime::wire::{self, CountsPart, CountsPull, CountsRequest, CountsRevision};
@@ -22,6 +23,14 @@ pub(super) enum Pulled {
     Part,
 }
 
+/// The counts that a pull asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Saved,
+    /// Also those that the member has yet to save.
+    Newest,
+}
+
 impl CountsNode {
     /// Pulls from one member after the other, so that a record is not fetched twice. A member that has become reachable
     /// is asked within a second. Members with much to copy take turns.
@@ -36,7 +45,7 @@ impl CountsNode {
             for node in self.member.connected() {
                 let is_wanted =
                     is_due || begun.contains(&node) || !self.shared.counts.is_current(node);
-                if is_wanted && self.pull(node).await == Some(Pulled::Part) {
+                if is_wanted && self.pull(node, Wanted::Saved).await == Some(Pulled::Part) {
                     unfinished.push(node);
                 }
             }
@@ -44,6 +53,26 @@ impl CountsNode {
                 tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
             }
         }
+    }
+
+    /// Brings the newest counts of this node and of all reachable members into the store.
+    pub(crate) async fn gather(&self) {
+        // The saver logs its errors.
+        let _ = self.save().await;
+        let members = self.member.connected().into_iter();
+        join_all(members.map(|node| self.pull(node, Wanted::Newest))).await;
+    }
+
+    /// Whether the store has the counts of the cluster, except for the last seconds and for members that cannot be reached.
+    pub(crate) fn has_copies(&self) -> bool {
+        let (counts, members) = (&self.shared.counts, self.member.connected());
+        counts.is_current(self.shared.node)
+            && (members.is_empty() || members.into_iter().any(|node| counts.is_current(node)))
+    }
+
+    /// Whether a member may still have erased names.
+    fn is_erasing(&self) -> bool {
+        Erasure::is_under_way(&*self.member.settings.state())
     }
 
     /// Asks the other nodes to pull now, and waits for them briefly.
@@ -59,7 +88,7 @@ impl CountsNode {
     }
 
     /// Copies what the member has, or some parts of it. Receipts name the member until this node has it all.
-    pub(super) async fn pull(&self, node: NodeId) -> Option<Pulled> {
+    pub(super) async fn pull(&self, node: NodeId, wanted: Wanted) -> Option<Pulled> {
         let (counts, mut partial) = (&self.shared.counts, Partial::default());
         let mut parts = 0;
         while parts < COUNTS_PARTS_PER_TURN || !partial.bytes.is_empty() {
@@ -67,8 +96,12 @@ impl CountsNode {
             let (overview, began) = (counts.store.overview(), Instant::now());
             // A store that has never opened could keep nothing.
             overview.origins.get(&overview.own)?;
-            let answer = self.call(node, Body::Pull(request(&overview, &partial)));
-            let part = answer.await?;
+            let pull = CountsPull {
+                saves_first: wanted == Wanted::Newest && parts == 1,
+                ..request(&overview, &partial)
+            };
+            let was_erasing = self.is_erasing();
+            let part = self.call(node, Body::Pull(pull)).await?;
             let (has_more, is_current, own) = (part.has_more, part.is_current, overview.own);
             for one in &part.backlogs {
                 let period = (UnixNanos(one.from), UnixNanos(one.to));
@@ -80,8 +113,19 @@ impl CountsNode {
             }
             if !part.pieces.is_empty() {
                 let (shared, copied) = (Arc::clone(&self.shared), copied(part)?);
+                // An erasure that this copy does not know rewrites the store after it.
+                let _writing = self.saver.lock().await;
+                let erased = if was_erasing || self.is_erasing() {
+                    shared.erased(&self.member.settings.state())
+                } else {
+                    Arc::default()
+                };
                 let add = move || {
-                    let added = shared.counts.store.add_copied(own, copied, &mut partial);
+                    let added =
+                        shared
+                            .counts
+                            .store
+                            .add_copied(own, copied, &mut partial, &erased.names);
                     added.map(|()| partial)
                 };
                 let added = self.shared.block(Stage::Count, add).await;
@@ -115,6 +159,7 @@ fn request(overview: &Overview, partial: &Partial) -> CountsPull {
         known: known.collect(),
         begun: Some(CountsRevision { origin, revision }),
         begun_bytes: partial.bytes.len() as u64,
+        saves_first: false,
     }
 }
 

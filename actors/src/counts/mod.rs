@@ -12,10 +12,11 @@ use metrics::gauge;
 use ractor::ActorRef;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, TenantId};
+use spandrel_model::tenancy::ErasedTraces;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{AssemblerMessage, Shared};
-use spandrel_storage::counts::Expiry;
+use spandrel_runtime::{AssemblerMessage, Shared, Stage};
+use spandrel_storage::counts::{CountsError, Expiry};
 use tokio::sync::{Mutex, oneshot};
 
 use crate::limits::{COUNTS_BARRIER_MS, COUNTS_DISK_SHARE, MAX_COUNTS_BYTES};
@@ -36,7 +37,7 @@ pub(crate) struct Beginning {
 pub(crate) struct CountsNode {
     shared: Arc<Shared>,
     member: Member,
-    /// Held during a save.
+    /// Held during a save, a copy and an erasure.
     saver: Mutex<SaverState>,
 }
 
@@ -78,6 +79,16 @@ impl CountsNode {
         self.announce().await;
         let busy = || failed("the shards are too busy to count their last spans".to_owned());
         is_counted.then_some(()).ok_or_else(busy)
+    }
+
+    /// Takes erased names out of the store and the totals. Later saves and copies leave them out by themselves.
+    pub(crate) async fn erase(&self, erased: Arc<ErasedTraces>) -> Result<(), CountsError> {
+        let (_writing, shared) = (self.saver.lock().await, Arc::clone(&self.shared));
+        let erase = move || {
+            shared.counts.totals.lock().erase(&erased.names);
+            shared.counts.store.erase(&erased.names)
+        };
+        self.shared.block(Stage::Count, erase).await
     }
 
     /// Counts the edges of all open traces, before the assemblers stop. Returns false if one of them did not answer.

@@ -112,6 +112,8 @@ impl CountsNode {
             return Ok(());
         }
         state.has_stopped = occasion != Occasion::Running;
+        // From now on the journal has the erased names, which the save reads there.
+        self.shared.erased(&self.member.settings.state());
         let (shared, mut next, began) = (Arc::clone(&self.shared), *state, Instant::now());
         let work = move || {
             (
@@ -210,7 +212,19 @@ fn save(
             .hidden_before(tenant)
             .start(shared.storage.bucket_nanos)
     };
+    let erased = shared.storage.journal.erased();
     for (tenant, sheets) in &mut taken {
+        // The edges of a trace that was open at its erasure are counted later.
+        for counted in sheets.iter_mut() {
+            let sheet = (&*tenant, counted.at.minute);
+            if let Some(clean) =
+                erased
+                    .names
+                    .replace_in(sheet, counted.subject, &counted.rows, counts.seed)
+            {
+                counted.rows = clean;
+            }
+        }
         leave_out_old(
             tenant,
             sheets,

@@ -11,7 +11,7 @@ use spandrel_runtime::wire::{
 use spandrel_storage::counts::Piece;
 
 use super::CountsNode;
-use super::mirror::Pulled;
+use super::mirror::{Pulled, Wanted};
 use crate::limits::COUNTS_PART_BYTES;
 use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
@@ -21,11 +21,17 @@ impl Serves<CountsRequest> for CountsServer {
     async fn reply(&self, asker: &Asker, request: CountsRequest) -> Answered<CountsRequest> {
         let node = self.0.upgrade().ok_or("it is stopping")?;
         match request.body.ok_or(UNKNOWN_REQUEST)? {
-            Body::Pull(pull) => node.part(pull).await,
+            Body::Pull(pull) => {
+                if pull.saves_first {
+                    // The saver logs its errors.
+                    let _ = node.save().await;
+                }
+                node.part(pull).await
+            }
             Body::Announcement(_) => {
                 let mut pulled = Some(Pulled::Part);
                 while pulled == Some(Pulled::Part) && asker.is_waiting() {
-                    pulled = node.pull(asker.node).await;
+                    pulled = node.pull(asker.node, Wanted::Saved).await;
                 }
                 let pulled = (pulled == Some(Pulled::All)).then(CountsPart::default);
                 pulled.ok_or_else(|| "the counts were not copied".to_owned())

@@ -1,4 +1,4 @@
-//! Rewrites the journal and the blocks of this node without the erased traces.
+//! Rewrites the journal, the blocks and the counts of this node without the erased traces.
 
 use std::sync::Arc;
 
@@ -45,6 +45,12 @@ impl Eraser {
             left.slices.pop();
         }
         self.rewrite_blocks(erased, progress).await?;
+        if !erased.names.is_empty() {
+            self.check_current(erased)?;
+            self.check_room(self.shared.counts.store.file_bytes())?;
+            let rewritten = self.counts.erase(Arc::clone(erased)).await;
+            rewritten.map_err(|error| error.to_string())?;
+        }
         self.cold
             .forget_erased()
             .await
@@ -122,14 +128,18 @@ impl Eraser {
                 .reach(ErasureStep::Blocks, (done, blocks.len()))
                 .await;
             if block.unopenable.is_none() {
-                let rewritten = self.rewrite_block(block, erased, progress).await;
+                let rewritten = self.rewrite_block(block, erased).await;
                 outcome =
                     outcome.and(rewritten.map_err(|error| {
                         format!("the block of bucket {}: {error}", block.bucket.0)
                     }));
             }
         }
-        // The indexers finish with the old blocks, and index the new ones. They log their own errors.
+        outcome.and(self.renew_indexes().await)
+    }
+
+    /// The indexers finish with the old blocks, and index the new ones. They log their own errors.
+    pub(super) async fn renew_indexes(&self) -> Result<(), String> {
         if let Err(error @ FlushError::Stopping) = self.pages.flush().await {
             return Err(error.to_string());
         }
@@ -137,19 +147,18 @@ impl Eraser {
         let removed = self
             .shared
             .block(Stage::Index, move || remove_outdated_indexes(&shared));
-        outcome.and(removed.await.map_err(|error| error.to_string()))
+        removed.await.map_err(|error| error.to_string())
     }
 
-    async fn rewrite_block(
+    pub(super) async fn rewrite_block(
         &self,
         block: &BlockInfo,
         erased: &Arc<ErasedTraces>,
-        progress: &Progress<'_>,
     ) -> Result<(), String> {
         let (shared, bucket, traces) = (Arc::clone(&self.shared), block.bucket, Arc::clone(erased));
         let look = move || {
             let is_examined = || shared.storage.blocks.has_listed_continued(bucket);
-            has_erased(&shared, bucket, &traces)?
+            (!traces.deleted_tenants.is_empty() || has_erased(&shared, bucket, &traces)?)
                 .then(is_examined)
                 .transpose()
         };
@@ -162,7 +171,7 @@ impl Eraser {
                 );
             }
             Ok(Some(true)) => {
-                let dir = progress.draft_dir(block.bytes).await?;
+                let dir = self.draft_dir(block.bytes).await?;
                 rewrite_block(
                     &self.shared,
                     (bucket, dir.join("blocks").into()),

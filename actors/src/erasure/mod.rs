@@ -7,10 +7,14 @@
 //! | module | does |
 //! |---|---|
 //! | `request` | records the ids, and shows the progress |
-//! | `files` | rewrites the journal and the blocks of this node |
+//! | `names` | finds the names that only these traces have in the counts |
+//! | `files` | rewrites the journal, the blocks and the counts of this node |
+//! | `deleted` | rewrites the blocks that still have summaries of a deleted tenant |
 //! | `cold::erasure` | rewrites archives, and deletes the objects that no manifest names |
 
+mod deleted;
 mod files;
+mod names;
 mod request;
 
 use std::path::Path;
@@ -22,15 +26,19 @@ use spandrel_model::tenancy::{Author, Erasure, ErasureReport, ErasureStep};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Shared, Stage};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cold::ColdNode;
+use crate::counts::CountsNode;
 use crate::limits::{
     COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, ERASURE_LONGEST_RETRY_MS, ERASURE_REPORT_MS,
     ERASURE_ROUND_MS, ERASURE_STRAGGLER_MS,
 };
 use crate::node::NodeOptions;
 use crate::tenants::Changes;
+
+pub(crate) use names::NameFinder;
 
 /// The directory for blocks that are being built.
 const DRAFTS: &str = "erasing";
@@ -41,6 +49,7 @@ pub(crate) struct Eraser {
     pub(crate) changes: Changes,
     pub(crate) pages: Pages,
     pub(crate) cold: Arc<ColdNode>,
+    pub(crate) counts: Arc<CountsNode>,
     pub(crate) options: Arc<NodeOptions>,
 }
 
@@ -63,6 +72,15 @@ pub(crate) struct Progress<'a> {
 
 impl Eraser {
     pub(crate) async fn run(self) {
+        let turn = Mutex::new(());
+        let (erasing, removing) = (
+            self.keep_erasing(&turn),
+            self.keep_removing_summaries(&turn),
+        );
+        futures_util::future::join(erasing, removing).await;
+    }
+
+    async fn keep_erasing(&self, turn: &Mutex<()>) {
         let mut states = self.changes.member.settings.watch();
         let (mut finished, mut calm_since) = (None, Instant::now());
         // The last attempt that has failed, its end, and the pause after it.
@@ -105,6 +123,7 @@ impl Eraser {
             {
                 continue;
             }
+            let _turn = turn.lock().await;
             if self.attempt(&state, work, &mut files).await {
                 finished = attempt;
             } else {
@@ -189,6 +208,12 @@ impl Eraser {
         progress.send().await && progress.report.error.is_none()
     }
 
+    async fn draft_dir(&self, bytes: u64) -> Result<Arc<Path>, String> {
+        let dir = self.clear_drafts().await;
+        self.check_room(bytes)?;
+        dir.map_err(|error| error.to_string())
+    }
+
     /// Empties the directory for drafts, and returns it.
     async fn clear_drafts(&self) -> std::io::Result<Arc<Path>> {
         let dir = Arc::from(self.options.data_dir.join(DRAFTS));
@@ -209,9 +234,7 @@ impl Progress<'_> {
 
     /// An empty directory on a disk with room for a draft of about this size.
     pub(crate) async fn draft_dir(&self, bytes: u64) -> Result<Arc<Path>, String> {
-        let dir = self.eraser.clear_drafts().await;
-        self.eraser.check_room(bytes)?;
-        dir.map_err(|error| error.to_string())
+        self.eraser.draft_dir(bytes).await
     }
 
     async fn send(&mut self) -> bool {

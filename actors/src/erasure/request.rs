@@ -6,22 +6,24 @@ use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_LISTED_TRACES;
+use spandrel_model::services::ListedNames;
 use spandrel_model::settings::{
     ClusterSetting, ColdOrigin, ColdTier, Difference, Kind, StoredSettings, Update,
 };
 use spandrel_model::tenancy::{Author, ErasedList, Erasure, ErasureReport, ErasureView};
-use spandrel_runtime::Shared;
+use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
+use super::NameFinder;
 use crate::tenants::{Changes, unavailable};
 
 impl Changes {
-    /// Returns once this node hides the traces.
+    /// Returns once this node hides the traces. The result is the number of those whose names may stay in the counts.
     pub(crate) async fn erase(
         &self,
-        shared: &Shared,
+        finder: &NameFinder,
         author: &Author,
         (tenant, traces): (&TenantId, &[TraceId]),
-    ) -> Result<(), PortError> {
+    ) -> Result<usize, PortError> {
         if !(1..=MAX_LISTED_TRACES).contains(&traces.len()) {
             let message = format!("a request erases from 1 to {MAX_LISTED_TRACES} traces");
             return Err(PortError::invalid("traceIds", message));
@@ -37,11 +39,26 @@ impl Changes {
             return Err(PortError::invalid("cold", message));
         }
         let traces = BTreeSet::from_iter(traces.iter().copied());
-        let list = ErasedList {
+        let shared = &finder.shared;
+        let new = Vec::from_iter(&traces - shared.erased(&state).of_tenant(tenant));
+        let found = finder.find(tenant, &new).await;
+        // Another request may have come meanwhile, and a trace must not count in two lists.
+        let state = settings.state();
+        let mut list = ErasedList {
             tenant: tenant.clone(),
             at: self.env.now(),
             traces: Vec::from_iter(&traces - shared.erased(&state).of_tenant(tenant)),
+            names: ListedNames::default(),
         };
+        if !list.traces.is_empty() && list.traces != new {
+            let message = "another request has erased some of these traces just now".to_owned();
+            return Err(PortError::unavailable(
+                "erasure",
+                message,
+                PRESSURE_RETRY_MS,
+            ));
+        }
+        list.names = found.listed(shared, &state, &list);
         let mut updates = vec![Erasure::begin(&*state)?];
         if !list.traces.is_empty() {
             for name in list.displaces(&*state)? {
@@ -60,7 +77,7 @@ impl Changes {
         };
         self.store_all(author, &updates, &difference).await?;
         shared.erased(&settings.state());
-        Ok(())
+        Ok(found.unread)
     }
 
     pub(crate) fn erasure_view(&self) -> ErasureView {

@@ -28,6 +28,7 @@ use super::deletion::check_free;
 use super::peers::Peers;
 use super::server::use_from_wire;
 use super::{Changes, keys};
+use crate::erasure::NameFinder;
 use crate::limits::PROPOSALS_AT_ONCE;
 
 pub(crate) struct TenantsPort {
@@ -35,6 +36,7 @@ pub(crate) struct TenantsPort {
     pub(crate) changes: Changes,
     pub(crate) peers: Peers,
     pub(crate) cold: Arc<dyn Cold>,
+    pub(crate) names: NameFinder,
     pub(crate) recovery_window_seconds: u64,
 }
 
@@ -338,10 +340,10 @@ impl Tenants for TenantsPort {
         author: &'a Author,
         tenant: &'a TenantId,
         traces: &'a [TraceId],
-    ) -> PortFuture<'a, ()> {
+    ) -> PortFuture<'a, usize> {
         Box::pin(async move {
             self.changes
-                .erase(&self.shared, author, (tenant, traces))
+                .erase(&self.names, author, (tenant, traces))
                 .await
         })
     }

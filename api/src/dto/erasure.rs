@@ -22,6 +22,9 @@ pub struct ErasureResponse {
     pub finished: bool,
     /// The nodes, and last the cold store if there is one.
     pub places: Vec<ErasurePlace>,
+    /// The traces of this request that could not be read, so that their names may stay in the counts.
+    #[serde(default)]
+    pub unread_traces: usize,
 }
 
 /// The progress of a node or of the store.
@@ -66,6 +69,7 @@ impl From<ErasureView> for ErasureResponse {
         });
         Self {
             finished: !view.is_under_way,
+            unread_traces: 0,
             places: nodes
                 .chain(view.store.map(|report| place(None, report, true)))
                 .collect(),

@@ -26,12 +26,15 @@ pub(super) async fn erase(
         let message = "nothing brings erased traces back; confirm it with --i-accept-loss";
         return Err(PortError::new(ErrorClass::Invalid, "loss", message).into());
     }
-    native
+    let unread_traces = native
         .ports
         .tenants
         .erase(&permit.author, &tenant, &traces)
         .await?;
-    Ok(progress(State(native)).await)
+    Ok(json_response(&ErasureResponse {
+        unread_traces,
+        ..native.ports.tenants.erasure().into()
+    }))
 }
 
 pub(super) async fn progress(State(native): State<Native>) -> Response {

@@ -187,7 +187,8 @@ class Kubelet:
         elif pod["status"]["phase"] == "Running" and (code := self.jobs[uid][1]()) is not None:
             ended = {"terminated": {"exitCode": code}}
             container = {"name": "rollout", "ready": False, "restartCount": 0, "image": "", "imageID": "", "state": ended}
-            self.change("PATCH", pod, "/status", {"status": {"phase": "Failed" if code else "Succeeded", "containerStatuses": [container]}})
+            status = {"phase": "Failed" if code else "Succeeded", "containerStatuses": [container]}
+            self.change("PATCH", pod, "/status", {"status": status})
 
     def command_of(self, pod: Json) -> list[str]:
         """Writes the files that the pod would find, with a real token of its service account."""

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use spandrel_api::time::now;
 use spandrel_test_spans::{of_service, text};
 
@@ -62,6 +63,32 @@ fn a_query_finds_all_dropped_traces_and_those_of_a_clock_that_is_ahead() {
     assert_eq!(erased["traces"], leaks.len().to_string());
     assert!(chosen(&site, LEAKS).is_empty());
     await_drop(&site, 2);
+}
+
+#[test]
+fn the_map_forgets_a_peer_that_only_an_erased_trace_has_called() {
+    let site = Site::start(&[]);
+    site.apply_policy(ONLY_ERRORS);
+    let calls = [(1, "broker"), (1, "bank"), (2, "bank")];
+    let calls = (1..).zip(calls).map(|(number, (trace, peer))| {
+        let mut call = span(trace, number);
+        (call.kind, call.parent_span_id) = (SpanKind::Client.into(), Vec::new());
+        (call.start_time_unix_nano, call.end_time_unix_nano) = (now().0, now().0 + 1_000);
+        call.attributes = vec![text("peer.service", peer)];
+        call
+    });
+    site.send([of_service("shop", calls)]);
+    let map = || site.run("query map");
+    let is_counted = |_| {
+        std::thread::sleep(POLL_INTERVAL);
+        site.json("query map")["edges"]
+            .as_array()
+            .is_some_and(|edges| edges.iter().any(|edge| edge["calls"] == 2) && edges.len() == 2)
+    };
+    assert!((0..MOST_POLLS).any(is_counted), "{}", map());
+    site.run(&format!("erase {} --i-accept-loss", id(1)));
+    let map = map();
+    assert!(!map.contains("broker") && map.contains("bank"), "{map}");
 }
 
 #[test]

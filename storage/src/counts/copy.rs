@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use redb::ReadableTable;
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::services::Minute;
+use spandrel_model::services::{ErasedNames, Minute};
 
 use super::schema::{RECORDS, Writer};
 use super::sheet::Sheet;
@@ -108,7 +108,7 @@ impl CountStore {
     }
 
     /// Stores a part that was asked for with the revisions of the origin `own`'s store. The beginning of a large record
-    /// stays in `partial`.
+    /// stays in `partial`. The source may still have the `erased` names.
     ///
     /// # Errors
     /// When the disk fails, or if the store has been replaced since: the part would leave a hole in its logs.
@@ -117,6 +117,7 @@ impl CountStore {
         own: u64,
         copied: Copied,
         partial: &mut Partial,
+        erased: &ErasedNames,
     ) -> Result<(), CountsError> {
         let whole = |piece| partial.complete(piece);
         let records: Vec<_> = copied.pieces.into_iter().filter_map(whole).collect();
@@ -129,7 +130,7 @@ impl CountStore {
             }
             adopt_deletions(writer, copied.kept_from);
             for (key, record) in &records {
-                append(writer, *key, record)?;
+                append(writer, *key, &self.without_names(record, erased)?)?;
             }
             Ok(true)
         })?;

@@ -51,7 +51,7 @@ impl CountStore {
         let (overview, hour) = (self.overview(), Minute::containing(expiry.now).hour());
         let own = overview.origins.get(&overview.own);
         if own.is_some_and(|own| expiry.now.since(own.began) > DAMAGED_COUNTS_NANOS) {
-            self.remove_set_aside();
+            self.remove_if_there(super::SET_ASIDE);
         }
         // Two hours more than queries read: their clock may differ.
         let by_age = hour.minus((MINUTE_HOURS + 2) * Minute::PER_HOUR);

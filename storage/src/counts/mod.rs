@@ -5,11 +5,12 @@
 //! in one hour, and replaces the earlier revision of itself. Other nodes copy the log in order.
 //!
 //! Invariants:
-//! - Only its origin writes a record, so copying is idempotent.
+//! - Only its origin writes a record, so copying is idempotent. An erasure changes each copy in the same way.
 //! - The sum of an hour, once it exists, changes in one transaction with the sheets of its minutes.
 //! - A sheet of a minute is deleted for its age only if the sum of its hour is there.
 
 mod copy;
+mod erase;
 mod expire;
 mod migrate;
 mod origin;
@@ -123,6 +124,7 @@ impl CountStore {
     }
 
     fn open_file(&self, new: NewOrigin, now: UnixNanos) -> Result<Guarded, BlockError> {
+        self.remove_if_there(erase::DRAFT);
         let database = open_database(&*self.disk, &self.dir, DATABASE, COUNTS_CACHE_BYTES)?;
         self.disk.sync_dir(&self.dir)?;
         self.disk.sync_dir(self.dir.parent().unwrap_or(&self.dir))?;
@@ -146,12 +148,12 @@ impl CountStore {
         }
     }
 
-    fn remove_set_aside(&self) {
-        let aside = self.dir.join(SET_ASIDE);
-        if self.disk.allocated(&aside).is_ok_and(|bytes| bytes > 0)
-            && let Err(error) = self.disk.remove(&aside)
+    fn remove_if_there(&self, file: &str) {
+        let path = self.dir.join(file);
+        if self.disk.allocated(&path).is_ok_and(|bytes| bytes > 0)
+            && let Err(error) = self.disk.remove(&path)
         {
-            tracing::warn!(%error, "the damaged counts were not removed");
+            tracing::warn!(%error, file, "unused counts were not removed");
         }
     }
 

@@ -19,9 +19,10 @@ pub(super) const RECORDS: TableDefinition<RecordKey, &[u8]> = TableDefinition::n
 /// The revision of each sheet. It is apart from the records, so that a query skips sheets without reading them.
 pub(super) const SHEETS: TableDefinition<SheetKey, u64> = TableDefinition::new("sheets");
 /// The last revision of each origin, and that of its header or 0.
-const ORIGINS: TableDefinition<u64, (u64, u64)> = TableDefinition::new("origins");
+pub(super) const ORIGINS: TableDefinition<u64, (u64, u64)> = TableDefinition::new("origins");
 /// The sums that this origin has yet to write: hour, tenant and shape.
-const OPEN_HOURS: TableDefinition<(u32, &str, u8), ()> = TableDefinition::new("open_hours");
+pub(super) const OPEN_HOURS: TableDefinition<(u32, &str, u8), ()> =
+    TableDefinition::new("open_hours");
 /// The own origin, `minutes_from`, `hours_from` and the bytes of the records.
 const META: TableDefinition<(), (u64, u32, u32, u64)> = TableDefinition::new("meta");
 
@@ -60,7 +61,7 @@ pub(super) struct Writer<'t> {
     pub(super) records: Table<'t, RecordKey, &'static [u8]>,
     pub(super) sheets: Table<'t, SheetKey, u64>,
     pub(super) open_hours: Table<'t, (u32, &'static str, u8), ()>,
-    origins: Table<'t, u64, (u64, u64)>,
+    pub(super) origins: Table<'t, u64, (u64, u64)>,
     meta: Table<'t, (), (u64, u32, u32, u64)>,
 }
 

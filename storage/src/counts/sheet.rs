@@ -163,6 +163,12 @@ impl<'a> Sheet<'a> {
         })
     }
 
+    /// The part of its record that names it.
+    pub(super) fn without_rows<'r>(&self, record: &'r [u8]) -> &'r [u8] {
+        let end = record.len().saturating_sub(self.compressed.len());
+        record.get(..end).unwrap_or_default()
+    }
+
     /// Its rows; `None` if they are damaged.
     pub(super) fn rows(&self) -> Option<SheetRows> {
         (xxh3_64(self.compressed) == self.checksum).then_some(())?;

@@ -5,7 +5,8 @@ use proptest::prelude::*;
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::Receipt;
 use spandrel_model::services::{
-    CallCounts, Correction, CountRange, CountTable, EdgeKind, EdgeSums, RowKey, Subject,
+    CallCounts, Correction, CountRange, CountTable, EdgeKind, EdgeSums, ErasedNames, NameUses,
+    RowKey, Subject,
 };
 
 use super::*;
@@ -100,7 +101,8 @@ fn copy_part(from: &CountStore, to: &CountStore, partial: &mut Partial, bytes: u
         .unwrap();
     let has_more = copied.has_more;
     assert!(copied.pieces.iter().map(|it| it.bytes.len()).sum::<usize>() <= bytes);
-    to.add_copied(overview.own, copied, partial).unwrap();
+    to.add_copied(overview.own, copied, partial, &ErasedNames::default())
+        .unwrap();
     has_more
 }
 
@@ -253,7 +255,11 @@ fn a_damaged_file_is_set_aside_and_its_counts_come_back_from_a_copy() {
     let late = mirror
         .records_after(&[(1, 1)].into(), ((0, 0), 0), 1 << 20)
         .unwrap();
-    assert!(store.add_copied(1, late, &mut Partial::default()).is_err());
+    assert!(
+        store
+            .add_copied(1, late, &mut Partial::default(), &ErasedNames::default())
+            .is_err()
+    );
     copy(&mirror, &store, 1 << 20);
     assert_eq!(calls(&store, "a", (0, 60)), 1);
     expire(&store, 25 * 60, u64::MAX);
@@ -270,7 +276,7 @@ fn a_record_that_was_damaged_at_its_source_leaves_a_gap_in_the_copy() {
         .unwrap();
     copied.pieces[0].bytes = copied.pieces[0].bytes.slice(1..);
     mirror
-        .add_copied(2, copied, &mut Partial::default())
+        .add_copied(2, copied, &mut Partial::default(), &ErasedNames::default())
         .unwrap();
     let gaps = &mirror.overview().origins[&2].gaps;
     assert!(
@@ -446,4 +452,71 @@ fn corrections_of_version_2_are_read() {
         .iter()
         .map(|it| (&*it.from.name, it.tally.calls(), it.tally.errors()));
     assert_eq!(Vec::from_iter(edges), [("shop", 1, 1)]);
+}
+
+/// Two spans are counted. Returns their operations.
+fn operations(store: &CountStore) -> Vec<String> {
+    assert_eq!(sum(store, "a", (0, 60)).0.calls(), 2);
+    let (from, to, step) = (Minute(DAY), Minute(DAY + 60), None);
+    let (tenant, mut names) = (tenant("a"), Vec::new());
+    let ids = store.plan(
+        (&tenant, Subject::Spans),
+        CountRange { from, to, step },
+        Minute(0),
+    );
+    let mut visit = |_, rows: Option<&SheetRows>| {
+        let add = |key: RowKey<'_>, _: StoredCallCounts<'_>| {
+            names.push(String::from_utf8_lossy(key.names[1]).into_owned());
+            Some(())
+        };
+        rows.unwrap().visit(add).unwrap();
+    };
+    store
+        .read((&tenant, &ids.unwrap()), usize::MAX, &mut visit)
+        .unwrap();
+    names
+}
+
+/// Counts the operations `GET` and `secret`, and returns the names of an erasure of the second.
+fn count_secret(store: &CountStore) -> ErasedNames {
+    let spans = ["GET", "secret"].map(|operation| (1, operation.to_owned(), 5));
+    try_save(store, "a", 2, &spans).unwrap();
+    let (mut own, mut erased) = (NameUses::default(), ErasedNames::default());
+    let names = ["shop", "secret", "1.0", ""].map(str::as_bytes);
+    own.add_span(Minute(DAY + 1), [&[]; 3]);
+    own.add_row(Subject::Spans, RowKey { names, flags: 2 }, 1);
+    let mut counted = own.unused();
+    store.add_uses(&tenant("a"), &erased, &mut counted).unwrap();
+    erased.add(&tenant("a"), &own.judge(&counted, &[], 10));
+    erased
+}
+
+#[test]
+fn a_copy_brings_no_erased_name() {
+    let (source, target) = (new_store(1), new_store(2));
+    let erased = count_secret(&source);
+    let copied = source.records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20);
+    let added = target.add_copied(2, copied.unwrap(), &mut Partial::default(), &erased);
+    added.unwrap();
+    assert_eq!(operations(&target), ["(other)", "GET"]);
+}
+
+#[test]
+fn a_power_loss_during_an_erasure_leaves_the_old_counts_or_the_new_counts() {
+    for steps in 0.. {
+        let disk = SimulatedDisk::new(steps);
+        let store = open(&disk, 1);
+        let (erased, revisions) = (count_secret(&store), store.overview().revisions.clone());
+        disk.fail_power_after(steps);
+        let is_done = store.erase(&erased).is_ok();
+        disk.power_loss();
+        drop(store);
+        let store = open(&disk, 1);
+        assert_eq!(store.overview().revisions, revisions);
+        if is_done {
+            return assert_eq!(operations(&store), ["(other)", "GET"]);
+        }
+        store.erase(&erased).unwrap();
+        assert_eq!(operations(&store), ["(other)", "GET"], "after {steps}");
+    }
 }

@@ -7,6 +7,7 @@
 mod edges;
 mod first_counts;
 mod history;
+mod recount;
 mod trace;
 
 use foldhash::fast::FixedState;
@@ -25,6 +26,7 @@ use trace::{ReopenedTrace, Stage};
 
 pub(crate) use edges::Edges;
 pub use history::History;
+pub use recount::Recount;
 
 /// The places in which a trace may have earlier spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -186,8 +186,8 @@ impl Tenants for FakeAccess {
         _: &'a Author,
         _: &'a TenantId,
         _: &'a [spandrel_model::ids::TraceId],
-    ) -> PortFuture<'a, ()> {
-        Box::pin(async move { Ok(()) })
+    ) -> PortFuture<'a, usize> {
+        Box::pin(async move { Ok(0) })
     }
 
     fn erasure(&self) -> spandrel_model::tenancy::ErasureView {

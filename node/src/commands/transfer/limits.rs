@@ -32,6 +32,8 @@ pub(super) const DIRECTORY_LEVELS: usize = 16;
 
 /// Traces that `erase` lists before it has the consent: a screen.
 pub(super) const SHOWN_TRACES: usize = 20;
+/// Traces in one request of `erase`: the node reads them for their names within a few seconds.
+pub(super) const ERASED_AT_ONCE: usize = 250;
 /// The pause between two questions for the progress of an erasure.
 pub(super) const ERASURE_POLL: Duration = Duration::from_millis(250);
 

@@ -324,6 +324,12 @@ pub const EXAMINED_TRACES_PER_MS: u64 = 200;
 pub const MAX_ERASED_TRACES: usize = 100_000;
 /// Most traces that one request erases: their list must fit in a document of the settings.
 pub const MAX_LISTED_TRACES: usize = 5_000;
+/// Bytes of a list of erased traces for its ids and names: a document of the settings, less the other fields.
+pub const MAX_ERASED_LIST_BYTES: usize = 260_000;
+/// Most names of erased traces that a cluster remembers: about 6 MB of the settings.
+pub const MAX_ERASED_NAMES: usize = 250_000;
+/// Names that a list may have beyond that: those of a usual trace.
+pub const SPARE_ERASED_NAMES: usize = 100;
 /// Most lists of erased traces that a cluster remembers. They share the number of documents with tokens and tenants.
 pub const MAX_ERASED_LISTS: usize = 1_000;
 /// The least time for which a cluster remembers an erased trace, in nanoseconds: longer than collectors repeat an export.

@@ -1,6 +1,6 @@
 //! Counts what each tenant uses of a block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, TenantId};
@@ -17,6 +17,20 @@ impl BlockStore {
     /// When the block cannot be read, or there is none.
     pub fn tenant_bytes(&self, bucket: Bucket) -> Result<BTreeMap<TenantId, u64>, BlockError> {
         self.sum_by_tenant(bucket, &|_, bytes| bytes)
+    }
+
+    /// The tenants of a block, also those that have lost their pages to [`Self::remove_tenants`].
+    ///
+    /// # Errors
+    /// As [`Self::tenant_bytes`].
+    pub fn tenants(&self, bucket: Bucket) -> Result<BTreeSet<TenantId>, BlockError> {
+        panic_as_damage(|| {
+            let (view, mut tenants) = (self.view(bucket)?, BTreeSet::new());
+            for row in view.table(TENANTS)?.iter()? {
+                tenants.insert(row?.0.value().parse().map_err(|_| corrupt("tenant"))?);
+            }
+            Ok(tenants)
+        })
     }
 
     /// The shards of which a block has spans.

@@ -263,7 +263,7 @@ impl BlockRewrite {
             let tenant: TenantId = row?.0.value().parse().map_err(|_| corrupt("tenant"))?;
             let erased = self.erased.of_tenant(&tenant);
             let traces = continued_in(view, &tenant, &|one| !erased.contains(&one.trace_id))?;
-            if !traces.is_empty() {
+            if !traces.is_empty() && !self.erased.deleted_tenants.contains(&tenant) {
                 self.draft
                     .add_continued(self.old.bucket, &tenant, &traces)?;
             }

@@ -13,9 +13,9 @@ use spandrel_api::time::{format_second, now};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_LISTED_TRACES, MAX_TIME_AHEAD_NANOS};
+use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_TIME_AHEAD_NANOS};
 
-use super::limits::SHOWN_TRACES;
+use super::limits::{ERASED_AT_ONCE, SHOWN_TRACES};
 use super::retry::Retries;
 use super::search::{Incomplete, Search, tenant_of};
 use crate::cli::{ClientArgs, ConditionArgs, RangeArgs};
@@ -75,15 +75,23 @@ pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
         None => look_up(&client, &args.trace_ids).await?,
     };
     if !args.i_accept_loss {
+        if client
+            .erasure()
+            .await
+            .is_ok_and(|last| progress::has_store(&last))
+        {
+            warn(&[progress::BUCKET_KEEPS.to_owned()]);
+        }
         return show(&args.client, &tenant, &traces);
     }
     let (ids, retries) = (
         Vec::from_iter(traces.keys().map(TraceId::to_string)),
         Retries::new(args.client.timeout),
     );
+    let mut unread = 0;
     for (done, ids_of_request) in (0..)
-        .step_by(MAX_LISTED_TRACES)
-        .zip(ids.chunks(MAX_LISTED_TRACES))
+        .step_by(ERASED_AT_ONCE)
+        .zip(ids.chunks(ERASED_AT_ONCE))
     {
         let request = EraseRequest {
             trace_ids: ids_of_request.to_vec(),
@@ -93,7 +101,7 @@ pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
             .call(async || client.erase(tenant.as_str(), &request).await)
             .await
         {
-            Ok(_) => {}
+            Ok(response) => unread += response.unread_traces,
             Err(error) if done == 0 => return Err(error.into()),
             Err(error) => bail!(
                 "only {done} of {} traces are being erased: {error}",
@@ -104,6 +112,12 @@ pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
     let count = counted(ids.len(), "trace", "traces");
     if !ids.is_empty() {
         eprintln!("hid {count} of tenant `{tenant}`; the erasure goes on if you end this command");
+    }
+    if unread > 0 {
+        warn(&[format!(
+            "the names of {} could not be read, so statistics and the map may keep them until the counts expire",
+            counted(unread, "trace", "traces")
+        )]);
     }
     progress::wait(&client, &args.client, Some((&tenant, ids.len()))).await
 }

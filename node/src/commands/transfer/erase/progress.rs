@@ -16,7 +16,10 @@ use crate::commands::transfer::retry::Retries;
 use crate::output::warn;
 use crate::waterfall::escape;
 
-const STAYS: &str = "counts of spans stay, and so do earlier backups and exports, and a bucket's old versions of objects";
+const STAYS: &str = "counts of spans stay without the names that only these traces had; earlier backups and exports stay too";
+
+/// What a bucket may keep of deleted objects.
+pub(super) const BUCKET_KEEPS: &str = "a bucket keeps what the erasure deletes if it has versioning, or the soft delete of Google Cloud Storage or Azure Blob Storage: these must be off beforehand";
 
 /// Returns when the erasure has ended. It fails if nothing is at work for the time of `--timeout`.
 pub(super) async fn wait(
@@ -54,17 +57,20 @@ pub(super) async fn wait(
             )
         })));
     }
-    let places = if progress.places.iter().any(|place| place.node.is_none()) {
-        "any node or in the cold store"
+    let (places, stays) = if has_store(&progress) {
+        (
+            "any node or in the cold store",
+            format!("{STAYS}\n{BUCKET_KEEPS}"),
+        )
     } else {
-        "any node"
+        ("any node", STAYS.to_owned())
     };
     let text = match erased {
         Some((tenant, 0)) => format!(
             "the query finds no trace of tenant `{tenant}`, and no erased trace is on {places}\n"
         ),
         Some((tenant, traces)) => format!(
-            "erased {} of tenant `{tenant}`: no span is left on {places}\n{STAYS}\n",
+            "erased {} of tenant `{tenant}`: no span is left on {places}\n{stays}\n",
             counted(traces, "trace", "traces")
         ),
         None => format!("no erased trace is on {places}\n"),
@@ -75,6 +81,10 @@ pub(super) async fn wait(
         &json!({"traces": traces.to_string(), "places": progress.places}),
         &text,
     )
+}
+
+pub(super) fn has_store(progress: &ErasureResponse) -> bool {
+    progress.places.iter().any(|place| place.node.is_none())
 }
 
 /// The store waits for the nodes.
@@ -146,6 +156,7 @@ mod tests {
         };
         let mut progress = ErasureResponse {
             finished: false,
+            unread_traces: 0,
             places: vec![
                 place(Some("1"), ErasureStep::Blocks),
                 absent,

@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
-use crate::limits::{ERASURE_MEMORY_NANOS, MAX_ERASED_LISTS, MAX_ERASED_TRACES};
+use crate::limits::{
+    ERASURE_MEMORY_NANOS, MAX_ERASED_LIST_BYTES, MAX_ERASED_LISTS, MAX_ERASED_NAMES,
+    MAX_ERASED_TRACES, SPARE_ERASED_NAMES,
+};
+use crate::services::{ErasedNames, ListedNames};
 use crate::settings::{ClusterSetting, Kind, StoredSettings, Update, from_json, to_json};
 
 /// The traces that one request has erased. A list never changes.
@@ -20,7 +24,14 @@ pub struct ErasedList {
     /// Their ids.
     #[serde(with = "hexadecimal")]
     pub traces: Vec<TraceId>,
+    /// Their names in the counts. The lists of release 0.3 have none.
+    #[serde(default, skip_serializing_if = "ListedNames::is_empty")]
+    pub names: ListedNames,
 }
+
+/// The bytes of an id in a list, and the most bytes of a name with fewer than a billion uses.
+const ID_BYTES: usize = 35;
+const NAME_BYTES: usize = 42;
 
 mod hexadecimal {
     use serde::{Deserialize, Deserializer, Serializer, de::Error as _};
@@ -149,14 +160,30 @@ impl Erasure {
 }
 
 impl ErasedList {
+    /// All lists of a cluster with their names in the settings, oldest first.
+    pub fn oldest_first(cluster: &dyn StoredSettings) -> Vec<(String, Self)> {
+        let mut lists = Vec::from_iter(Self::all::<String>(cluster));
+        lists.sort_by_key(|(_, list)| list.at);
+        lists
+    }
+
+    /// The most names that it may have, if the other lists have `known` names.
+    #[must_use]
+    pub fn room_for_names(&self, known: usize) -> usize {
+        let free_bytes = MAX_ERASED_LIST_BYTES.saturating_sub(self.traces.len() * ID_BYTES);
+        let in_cluster = MAX_ERASED_NAMES
+            .saturating_sub(known)
+            .max(SPARE_ERASED_NAMES);
+        in_cluster.min(free_bytes / NAME_BYTES)
+    }
+
     /// The names of the oldest lists that must be forgotten before this one fits. A list is needed while its erasure is
     /// under way, and for a day against clients that repeat an export.
     ///
     /// # Errors
     /// `Invalid` if it does not fit.
     pub fn displaces(&self, cluster: &dyn StoredSettings) -> Result<Vec<String>, PortError> {
-        let mut lists = Vec::from_iter(Self::all::<String>(cluster));
-        lists.sort_by_key(|(_, list)| list.at);
+        let lists = Self::oldest_first(cluster);
         let known: usize = lists.iter().map(|(_, list)| list.traces.len()).sum();
         let (mut traces, mut displaced) = (known + self.traces.len(), Vec::new());
         let (is_under_way, count) = (Erasure::is_under_way(cluster), lists.len() + 1);
@@ -186,6 +213,10 @@ pub struct ErasedTraces {
     pub last_at: UnixNanos,
     /// Their ids, for each tenant that has some.
     pub tenants: BTreeMap<TenantId, BTreeSet<TraceId>>,
+    /// The names that no other trace had.
+    pub names: ErasedNames,
+    /// Deleted tenants without pages, of which a rewritten block keeps nothing. No list has any.
+    pub deleted_tenants: BTreeSet<TenantId>,
 }
 
 impl ErasedTraces {
@@ -197,6 +228,7 @@ impl ErasedTraces {
         };
         for list in ErasedList::all::<String>(cluster).into_values() {
             all.last_at = all.last_at.max(list.at);
+            all.names.add(&list.tenant, &list.names);
             all.tenants
                 .entry(list.tenant)
                 .or_default()
@@ -222,4 +254,22 @@ pub struct ErasureView {
     pub nodes: BTreeMap<NodeId, (ErasureReport, bool)>,
     /// The report of the store; `None` if the cluster has none.
     pub store: Option<ErasureReport>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OF_RELEASE_0_3: &str =
+        r#"{"tenant":"shop","at":7,"traces":["4bf92f3577b34da6a3ce929d0e0e4736"]}"#;
+
+    #[test]
+    fn lists_are_read_with_and_without_names() {
+        let names = r#","names":{"until":9,"sole":[5],"shared":[[6,[2,-1]]]}}"#;
+        let with_names = OF_RELEASE_0_3.replace('}', names);
+        for (text, names) in [(OF_RELEASE_0_3, 0), (&*with_names, 2)] {
+            let list = ErasedList::parse(text).unwrap();
+            assert_eq!((list.names.len(), &*list.print()), (names, text));
+        }
+    }
 }

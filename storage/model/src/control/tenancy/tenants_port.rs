@@ -170,6 +170,7 @@ pub trait Tenants: Send + Sync {
     fn deletion<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, DeletionView>;
 
     /// Hides traces of a tenant, and has all nodes and the store remove them. That also checks the traces of earlier calls.
+    /// Returns the number of traces whose names may stay in the counts, because they could not be read.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` for too many traces or a store that is only read; `Unavailable`, also while a node is older.
@@ -178,7 +179,7 @@ pub trait Tenants: Send + Sync {
         author: &'a Author,
         tenant: &'a TenantId,
         traces: &'a [TraceId],
-    ) -> PortFuture<'a, ()>;
+    ) -> PortFuture<'a, usize>;
 
     /// The progress of the last erasure.
     fn erasure(&self) -> ErasureView;

@@ -7,6 +7,7 @@
 
 mod answers;
 mod call_counts;
+mod erased;
 mod hosts;
 mod keys;
 pub mod limits;
@@ -29,6 +30,7 @@ pub use answers::{
     ServiceTotals, SpanTotal, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
 pub use call_counts::CallCounts;
+pub use erased::{ErasedNames, ListedNames, NameUses};
 pub use keys::{Correction, EdgeKind, OTHER, RowKey, Subject, UNKNOWN, UNNAMED};
 pub use map::EdgeSums;
 pub use parts::{parts_of, put_address, put_scope};

@@ -248,16 +248,16 @@ impl<V: Cell> Rows<V> {
         place as usize
     }
 
-    /// Removes the rows whose values fail a test.
-    pub fn retain(&mut self, keeps: impl Fn(&V) -> bool) {
-        if self.rows.iter().all(|row| keeps(&row.value)) {
+    /// Removes the rows that fail a test.
+    pub fn retain(&mut self, keeps: impl Fn(&Row<V>) -> bool) {
+        if self.rows.iter().all(&keeps) {
             return;
         }
         let rows = std::mem::take(&mut self.rows);
         (self.table, self.rooms, self.bytes) = Default::default();
         self.services = HashMap::with_hasher(self.seed.clone());
         self.operations = HashSet::with_hasher(self.seed.clone());
-        for mut row in rows.into_iter().filter(|row| keeps(&row.value)) {
+        for mut row in rows.into_iter().filter(&keeps) {
             let value = std::mem::take(&mut row.value);
             self.insert(row.key(), value);
         }
@@ -397,7 +397,7 @@ mod tests {
         for number in (0..500).chain([3]) {
             count(&mut rows, [b"shop", number.to_string().as_bytes(), b""]);
         }
-        rows.retain(|tally| tally.calls() > 1);
+        rows.retain(|row| row.value.calls() > 1);
         count(&mut rows, [b"shop", b"new", b""]);
         count(&mut rows, [b"shop", b"3", b""]);
         let rows = rows.rows().iter();

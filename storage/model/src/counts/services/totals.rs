@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::answers::{MapEdge, MapNode, NodeType, ServiceTotals, SpanTotal};
 use super::call_counts::CallCounts;
+use super::erased::ErasedNames;
 use super::keys::{Correction, RowKey, Subject};
 use super::limits::{IDLE_TOTAL_SECONDS, MAX_SCRAPED_TENANTS, MINUTE_BOUNDS, ZERO_TOTAL_SECONDS};
+use super::range::Minute;
 use super::rows::{Cell, Row, Rows};
 use super::table::{Budget, Counted};
 use crate::ids::{TenantId, UnixNanos};
@@ -134,10 +136,20 @@ impl Totals {
         self.tenants.retain(|tenant, totals| {
             let before = idle_before.max(hidden_before(tenant));
             for rows in totals.iter_mut() {
-                rows.retain(|total| total.changed_at >= before);
+                rows.retain(|row| row.value.changed_at >= before);
             }
             memory_of(totals) > 0
         });
+        self.budget.used = self.tenants.values().map(memory_of).sum();
+    }
+
+    /// Removes the series with erased names. A later span with such a name begins a new series.
+    pub fn erase(&mut self, erased: &ErasedNames) {
+        for (tenant, totals) in &mut self.tenants {
+            for rows in totals {
+                rows.retain(|row| erased.replace((tenant, Minute(0)), row.key()) == row.key());
+            }
+        }
         self.budget.used = self.tenants.values().map(memory_of).sum();
     }
 
@@ -204,7 +216,7 @@ impl Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::{CountTable, Minute};
+    use crate::services::CountTable;
 
     fn add(totals: &mut Totals, names: [&str; 3], at: Minute) {
         let (mut table, tenant) = (CountTable::new(1, 1 << 20), TenantId::default());
