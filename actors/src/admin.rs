@@ -23,7 +23,7 @@ use crate::clock::ClockWatch;
 use crate::cold::ColdNode;
 use crate::counts::CountsNode;
 use crate::membership::Member;
-use crate::tenants::{Changes, Peers};
+use crate::tenants::{Changes, Peers, disk_shortage};
 
 pub(crate) struct AdminPort {
     pub(crate) shared: Arc<Shared>,
@@ -44,6 +44,7 @@ impl AdminPort {
     /// The table of the members, with the lost and damaged blocks and the copies of those that answer.
     async fn view(&self) -> ClusterView {
         let mut view = self.member.view().await;
+        view.disk_shortage = disk_shortage(&self.shared, &self.member.settings.state());
         let peers = &Peers {
             member: self.member.clone(),
         };
@@ -177,10 +178,10 @@ impl Admin for AdminPort {
         })
     }
 
-    fn leave_node(&self) -> PortFuture<'_, ()> {
+    fn leave_node(&self, accepts_loss: bool) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let was_leaving = self.is_leaving();
-            self.member.leave().await?;
+            self.member.leave(accepts_loss).await?;
             if was_leaving {
                 return Ok(());
             }

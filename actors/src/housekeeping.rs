@@ -10,6 +10,7 @@ use spandrel_cluster::copies::lacking_buckets;
 use spandrel_cluster::placement::has_enough_without;
 use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::settings::Thinning;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Shortage, Site};
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ use crate::limits::{
 use crate::membership::under_replicated_shards;
 use crate::node::NodeOptions;
 use crate::shortages::{CreditNeed, journal_for_window, watch_block_filters};
-use crate::tenants::{Shares, StorageLimits, TokenExpiries};
+use crate::tenants::{Shares, StorageLimits, Thinner, TokenExpiries};
 
 /// Rounds between two trims: a trim checks every slice.
 const TRIM_EVERY_ROUNDS: u64 = 5;
@@ -43,6 +44,7 @@ pub(crate) struct HousekeeperArguments {
     pub(crate) options: Arc<NodeOptions>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) storage: Arc<StorageLimits>,
+    pub(crate) thinner: Arc<Thinner>,
 }
 
 pub(crate) struct HousekeeperState {
@@ -94,6 +96,7 @@ impl Actor for Housekeeper {
         state.backlogs.report(&state.arguments.shared);
         state.renew_shares();
         state.divide_budgets();
+        state.forecast_disks();
         state.clean().await;
         myself.send_after(Duration::from_millis(HOUSEKEEPING_TICK_MS), || Round);
         Ok(())
@@ -126,7 +129,13 @@ impl HousekeeperState {
         let followers = shared.pressure.followers.highest();
         let level = own.max(followers).min(3);
         shared.pressure.set(own, level);
-        let tightening = if level == 3 { 0.25 } else { 1.0 };
+        let for_memory = if level == 3 { 0.25 } else { 1.0 };
+        let for_disks = self
+            .arguments
+            .thinner
+            .applied()
+            .map_or(1.0, Thinning::share);
+        let tightening = for_memory * for_disks;
         shared.settings.limiters.lock().set_tightening(tightening);
         if (2..=3).contains(&level) {
             let target = capacity * PRESSURE_RELEASE_PERCENT / 100;
@@ -160,6 +169,14 @@ impl HousekeeperState {
         let storage = Arc::clone(&self.arguments.storage);
         let enforcement = async move { storage.enforce().await };
         self.arguments.shared.spawn_job("storage", enforcement);
+    }
+
+    fn forecast_disks(&self) {
+        let thinner = Arc::clone(&self.arguments.thinner);
+        if thinner.begins_round() {
+            let round = async move { thinner.steer().await };
+            self.arguments.shared.spawn_job("thinning", round);
+        }
     }
 
     /// Gives the node the part of each tenant's daily budget that it has of the shards.

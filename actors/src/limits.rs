@@ -115,6 +115,12 @@ pub const UPDATE_OVERHEAD_BYTES: usize = 32;
 /// Tenants of one change for which all nodes are asked whether they have traces, while an operator waits. Further ones are
 /// taken to have some.
 pub const TENANTS_ASKED_FOR_TRACES: usize = 100;
+/// Longest search for a trace that a lower limit would hide, in milliseconds. After that the limit is taken to hide some.
+pub const HIDDEN_TRACES_SEARCH_MS: u64 = 5_000;
+/// Nanoseconds between two forecasts of the disks: twice the time that a kept trace may wait for its page.
+pub const DISK_FORECAST_NANOS: u64 = 1_200_000_000_000;
+/// Seconds by which the oldest hour may be late to move before the forecast stops relying on the cold tier.
+pub const OVERDUE_MOVE_SECONDS: u64 = 3 * 3_600;
 /// Milliseconds between two comparisons of stored bytes with the limits: an hour of traces grows slowly.
 pub const STORAGE_CHECK_MS: u64 = 60_000;
 /// Most hours of tenants in one answer about stored bytes: half a megabyte.

@@ -369,6 +369,7 @@ impl Node {
                 query: self.query(),
                 counts: Arc::clone(&self.counts),
             },
+            query: self.query(),
             recovery_window_seconds: self.options.recovery_window_seconds,
         })
     }

@@ -21,7 +21,7 @@ use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
 use crate::recovery::Recovery;
 use crate::sweeper::Sweeper;
-use crate::tenants::{Callers, Changes, Peers, Shares, StorageLimits, TenantsServer};
+use crate::tenants::{Callers, Changes, Peers, Shares, StorageLimits, TenantsServer, Thinner};
 
 /// Supervises the actors of a node. A failed actor stops the process, and the next start rebuilds it from durable data.
 struct Supervisor {
@@ -139,11 +139,14 @@ pub(crate) async fn start_actors(
         },
         last: Mutex::default(),
     };
+    let thinner = Thinner::new(Arc::clone(&shared), Arc::clone(&options), peers.clone());
+    let thinner = Arc::new(thinner);
     let shares = Arc::new(Shares::new(Arc::clone(&shared), peers));
     let tenants_server = TenantsServer {
         shared: Arc::clone(&shared),
         callers: Arc::clone(&callers),
         shares: Arc::clone(&shares),
+        thinner: Arc::clone(&thinner),
         clock: Arc::clone(&clock.clock),
     };
     member.serve(&shared, tenants_server);
@@ -154,6 +157,7 @@ pub(crate) async fn start_actors(
         options: Arc::clone(&options),
         shares,
         storage: Arc::new(storage),
+        thinner,
     };
     Actor::spawn_linked(None, Housekeeper, arguments, cell()).await?;
     let blocks = (pages.clone(), Arc::clone(shards.assemblers()));

@@ -117,7 +117,7 @@ async fn a_node_leaves_after_its_older_data_was_copied() {
     })
     .await;
     send_and_store(&[&first, &second, &third]).await;
-    third.node.admin().leave_node().await.unwrap();
+    third.node.admin().leave_node(true).await.unwrap();
     until(&first, |view| in_sync(view, 3) == 0 && needed(view, 3) == 0).await;
     third.node.stop().await;
     until(&first, |view| state_of_node(view, 3) == Some(NodeUse::Down)).await;

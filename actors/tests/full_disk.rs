@@ -6,10 +6,16 @@ use spandrel_actors::Node;
 use spandrel_model::cluster::{ClusterView, NodeUse};
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::policy::DEFAULT_POLICY;
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
+use spandrel_model::tenancy::Author;
 use spandrel_storage::disk::{Disk, SimulatedDisk};
 
+use crate::flows::{stored, value};
+use crate::retention::noise;
+use crate::support::flows::{failed, healthy};
 use crate::support::members::{Cluster, RESERVE_BYTES, state_of_node, stop_all, until};
-use crate::support::{TestNode, pass, span};
+use crate::support::{HOUR, Sent, TestNode, pass, span};
 
 /// Bytes on the disk that do not belong to the node.
 const OTHERS_BYTES: usize = 64 << 20;
@@ -140,4 +146,87 @@ async fn spans_are_refused_at_the_reserve_if_no_node_can_take_over() {
         node.send(&tenant, &[span(next(), 1, 0)]).await;
     }
     stop_all(nodes.map(|node| node.node)).await;
+}
+
+/// The default policy filled the disk with healthy traces, and then failed traces were refused too.
+#[tokio::test(start_paused = true)]
+async fn the_default_policy_is_thinned_while_the_retention_does_not_fit_a_disk() {
+    let mut cluster = cluster(2, 2);
+    cluster.disks.insert(1, SimulatedDisk::new(1));
+    cluster.disks[&1].set_capacity(1 << 30);
+    let (disk, tenant) = (&cluster.disks[&2], TenantId::default());
+    let first = cluster.test_node(cluster.found().await);
+    let second = cluster.join(2).await;
+    until(&first.node, |view| view.lacking.is_empty()).await;
+    let next_round = async |node: &TestNode| {
+        cluster.clock.jump(HOUR / 3);
+        pass(3).await;
+        node.node.admin().cluster().await.disk_shortage
+    };
+    leave(disk, RESERVE_BYTES * 2);
+    assert_eq!(next_round(&first).await, None, "other files fill the disk");
+
+    // An hour has over 500 KB, and 16 MB are left for a week.
+    let spans = Vec::from_iter((1..=20).map(|id| Sent {
+        service: "large",
+        note: noise(u64::from(id)),
+        ..span(1, id, 0)
+    }));
+    first.send(&tenant, &spans).await;
+    pass(15).await;
+    first.flush().await;
+    second.admin().flush().await.unwrap();
+    pass(2).await;
+    leave(disk, RESERVE_BYTES * 2);
+    let warning = next_round(&first).await.unwrap();
+    assert_eq!(
+        (warning.thinning.node, warning.is_thinned),
+        (NodeId(2), false)
+    );
+    first
+        .send_stages(&tenant, (1..=100).map(|number| healthy(number, &[])))
+        .await;
+    pass(15).await;
+    assert_eq!(stored(&first, "shop").await, 100.0, "all is kept as before");
+
+    let policy = PolicyFile::parse(DEFAULT_POLICY).unwrap();
+    first
+        .node
+        .admin()
+        .set(&Author::default(), &policy)
+        .await
+        .unwrap();
+    stop_all([first.node, second]).await;
+    let (first, second) = tokio::join!(cluster.restart(1), cluster.restart(2));
+    let first = cluster.test_node(first);
+    until(&first.node, |view| {
+        view.leader.is_some() && view.lacking.is_empty()
+    })
+    .await;
+    pass(5).await;
+    let shortage = first.node.admin().cluster().await.disk_shortage.unwrap();
+    assert!(shortage.is_thinned && shortage.thinning == warning.thinning);
+    let stages = (101..=520).map(|number| match number {
+        ..=500 => healthy(number, &[]),
+        _ => failed(number, &[]),
+    });
+    first.send_stages(&tenant, stages).await;
+    pass(15).await;
+    assert_eq!(stored(&first, "mail").await, 20.0);
+    let kept = stored(&first, "shop").await - 100.0;
+    let weights = value(
+        &first,
+        "{ resource.service.name = \"shop\" } | count_over_time()",
+    )
+    .await;
+    let expected = 100.0 + kept / shortage.thinning.share();
+    assert!((1.0..200.0).contains(&kept), "{kept} of 400");
+    assert!(
+        (weights / expected - 1.0).abs() < 0.02,
+        "{weights} for {expected}"
+    );
+
+    leave(disk, disk.used_bytes() * 2);
+    assert_eq!(next_round(&first).await, None, "the disk was enlarged");
+    stop_all([first.node, second]).await;
 }

@@ -23,7 +23,7 @@ use crate::support::{
 pub(crate) async fn apply(tenants: &dyn Tenants, yaml: &str) {
     let file = LimitsFile::parse(yaml).unwrap();
     let applied = tenants
-        .apply_limits(&Author::default(), file, Consent::Change)
+        .apply_limits(&Author::default(), file, Consent::Loss)
         .await;
     assert!(!applied.unwrap().differences.is_empty());
 }

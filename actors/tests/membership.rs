@@ -263,8 +263,8 @@ async fn a_node_leaves_and_is_removed() {
     let cluster = Cluster::new();
     let [first, second, third] = cluster.three().await;
     until(&first, |view| view.lacking.is_empty()).await;
-    third.admin().leave_node().await.unwrap();
-    third.admin().leave_node().await.unwrap();
+    third.admin().leave_node(true).await.unwrap();
+    third.admin().leave_node(true).await.unwrap();
     until(&first, |view| {
         state_of_node(view, 3) == Some(NodeUse::Draining)
     })
@@ -303,7 +303,7 @@ async fn a_node_leaves_and_is_removed() {
     assert!(last.iter().all(|view| view.nodes.len() == 2));
     stop_all([second]).await;
     until(&first, |view| state_of_node(view, 2) == Some(NodeUse::Down)).await;
-    let alone = first.admin().leave_node().await.unwrap_err();
+    let alone = first.admin().leave_node(true).await.unwrap_err();
     assert_eq!(alone.code, "last_node");
     first.stop().await;
 }
@@ -313,10 +313,33 @@ async fn a_node_leaves_and_is_removed() {
 async fn a_leaving_leader_gives_up_its_vote_and_the_lead() {
     let cluster = Cluster::new();
     let nodes = cluster.three().await;
-    nodes[0].admin().leave_node().await.unwrap();
+    nodes[0].admin().leave_node(true).await.unwrap();
     until(&nodes[0], |view| {
         voters(view) == [2] && view.leader == Some(NodeId(2))
     })
     .await;
     stop_all(nodes).await;
+}
+
+/// A node of three left for good on request, and two copies of three stayed.
+#[tokio::test(start_paused = true)]
+async fn a_leave_below_the_replicas_needs_consent() {
+    let cluster = Cluster::new();
+    let [first, second, third] = cluster.three().await;
+    let refused = third.admin().leave_node(false).await.unwrap_err();
+    assert_eq!(refused.code, "loss");
+    assert!(refused.message.contains("2 running nodes"), "{refused}");
+    let view = third.admin().cluster().await;
+    assert_eq!(state_of_node(&view, 3), Some(NodeUse::Up));
+
+    let fourth = cluster.join(4).await;
+    until(&third, |view| state_of_node(view, 4) == Some(NodeUse::Up)).await;
+    third.admin().leave_node(false).await.unwrap();
+    until(&second, |view| {
+        state_of_node(view, 3) == Some(NodeUse::Draining)
+    })
+    .await;
+    let refused = second.admin().leave_node(false).await.unwrap_err();
+    assert_eq!(refused.code, "loss", "a leaving node does not stay");
+    stop_all([first, second, third, fourth]).await;
 }

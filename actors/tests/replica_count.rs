@@ -164,7 +164,7 @@ async fn check_size_with(numbers: [u8; 3]) {
     // Each of the 120 traces has 60,000 random hexadecimal digits, so they take a little more than 3.6 MB.
     let (tenants, author) = (nodes[1].node.tenants(), Author::default());
     let limit = [("stored_bytes".to_owned(), "4500KB".to_owned())];
-    let limited = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Change);
+    let limited = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Loss);
     limited.await.unwrap();
 
     for replicas in numbers.map(usize::from) {

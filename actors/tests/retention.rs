@@ -43,9 +43,16 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     pass(30).await;
     assert!(finds(&node, &shop, 1).await && finds(&node, &team, 2).await);
 
+    let harmless = [("retention".to_owned(), "7h".to_owned())];
+    let set = tenants.set_limits(&author, &shop, &harmless, &[], Consent::Change);
+    set.await.expect("it hides nothing");
+
     let shorter = [("retention".to_owned(), "4h".to_owned())];
     let shorten = async || {
-        let set = tenants.set_limits(&author, &shop, &shorter, &[], Consent::Change);
+        let unasked = tenants.set_limits(&author, &shop, &shorter, &[], Consent::Change);
+        assert_eq!(unasked.await.unwrap_err().code, "loss");
+        assert!(finds(&node, &shop, 1).await);
+        let set = tenants.set_limits(&author, &shop, &shorter, &[], Consent::Loss);
         set.await.unwrap();
         assert!(!finds(&node, &shop, 1).await, "hidden at once");
         pass(30).await;
@@ -197,10 +204,16 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
     };
     let all = stored().await;
     assert!((2e6..4e6).contains(&all), "{all}");
-    let limit = async |value: &str| {
+    let set = async |value: &str, consent| {
         let value = [("stored_bytes".to_owned(), value.to_owned())];
-        let set = tenants.set_limits(&author, &shop, &value, &[], Consent::Change);
-        set.await.unwrap();
+        tenants
+            .set_limits(&author, &shop, &value, &[], consent)
+            .await
+    };
+    set("5MB", Consent::Change).await.expect("it hides nothing");
+    assert_eq!(set("2MB", Consent::Change).await.unwrap_err().code, "loss");
+    let limit = async |value: &str| {
+        set(value, Consent::Loss).await.unwrap();
         pass(90).await;
     };
     let kept = async || {

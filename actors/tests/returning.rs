@@ -279,7 +279,7 @@ async fn a_draining_node_continues_to_leave_after_a_restart() {
     let cluster = Cluster::new();
     let [first, second, third] = cluster.three().await;
     until(&first, |view| view.lacking.is_empty()).await;
-    third.admin().leave_node().await.unwrap();
+    third.admin().leave_node(true).await.unwrap();
     third.stop().await;
     until(&first, |view| state_of_node(view, 3) == Some(NodeUse::Down)).await;
 
@@ -289,7 +289,7 @@ async fn a_draining_node_continues_to_leave_after_a_restart() {
     })
     .await;
     // when the operator repeats the request
-    third.admin().leave_node().await.unwrap();
+    third.admin().leave_node(true).await.unwrap();
     until(&first, |view| {
         let left = view.nodes.iter().find(|node| node.node == NodeId(3));
         left.is_some_and(|node| node.in_sync_shards + node.filling_shards == 0)

@@ -66,6 +66,8 @@ pub const MAX_EXPORT_DEADLINE_MS: u64 = 60_000;
 /// Milliseconds before a client's deadline at which the node reports that an export took too long, at most a tenth of
 /// the deadline. After the deadline the client no longer reads the response or its retry hint.
 pub const DEADLINE_MARGIN_MS: u64 = 500;
+/// Milliseconds in which a node looks for real spans before a demo, while a person waits.
+pub const DEMO_CHECK_MS: u64 = 3_000;
 /// Most milliseconds that an export waits for memory credit, and at most half of its time. Paging frees some megabytes a
 /// second: enough for dozens of exports in this time.
 pub const MAX_CREDIT_WAIT_MS: u64 = 5_000;

@@ -64,7 +64,7 @@ impl Member {
     }
 
     /// Marks this node as draining, so that it hands over its shards.
-    pub(crate) async fn leave(&self) -> Result<(), PortError> {
+    pub(crate) async fn leave(&self, accepts_loss: bool) -> Result<(), PortError> {
         let (this, state) = (self.node(), self.settings.state());
         let up = |(id, node): (&NodeId, &spandrel_raft::state::NodeRecord)| {
             *id != this && node.state == NodeState::Up
@@ -78,6 +78,18 @@ impl Member {
         };
         if record.state == NodeState::Draining {
             return Ok(());
+        }
+        let stays = |(id, node): &(&NodeId, &spandrel_raft::state::NodeRecord)| {
+            **id != this && matches!(node.state, NodeState::Up | NodeState::Full)
+        };
+        let staying = state.nodes.iter().filter(stays).count();
+        if !accepts_loss && staying < usize::from(state.replication) {
+            let message = format!(
+                "{} would stay for {}, so all data would have fewer copies, and leaving cannot be undone: first add a node with `spandrel node join`, or confirm it with --i-accept-loss",
+                counted(staying, "running node", "running nodes"),
+                counted(u32::from(state.replication), "replica", "replicas")
+            );
+            return Err(refused("loss", message));
         }
         let command = Command::SetNodeState {
             node: this,

@@ -52,6 +52,7 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
         lacking_copies: count(0..lacking(state, &BTreeSet::new()) + lacking_cells(state)),
         lost_pieces: count(0..count_lost(state)),
         critical_zones: critical_zones(state, &local.members.voters),
+        disk_shortage: None,
     }
 }
 

@@ -170,7 +170,7 @@ async fn expire_part_by_part(has_lost_a_member: bool) {
     let nodes = grow(&cluster, first).await;
     if has_lost_a_member {
         let fourth = cluster.join(4).await;
-        fourth.admin().leave_node().await.unwrap();
+        fourth.admin().leave_node(true).await.unwrap();
         pass(90).await;
         fourth.stop().await;
         pass(30).await;

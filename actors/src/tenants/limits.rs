@@ -11,6 +11,7 @@ use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::TraceId;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
+use spandrel_model::ports::Query;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::ErasureView;
 use spandrel_model::tenancy::{
@@ -37,6 +38,7 @@ pub(crate) struct TenantsPort {
     pub(crate) peers: Peers,
     pub(crate) cold: Arc<dyn Cold>,
     pub(crate) names: NameFinder,
+    pub(crate) query: Arc<dyn Query>,
     pub(crate) recovery_window_seconds: u64,
 }
 
@@ -279,7 +281,7 @@ impl Tenants for TenantsPort {
             let mut file = LimitsFile::default();
             check_tier(&own, &state, &file)?;
             file.tenants.insert(tenant.clone(), own);
-            let warnings = self.check_retentions(&state, &file, consent).await?;
+            let warnings = self.check_no_loss(&state, &file, consent).await?;
             if consent != Consent::DryRun {
                 self.store(author, &updates).await?;
             }
@@ -312,7 +314,7 @@ impl Tenants for TenantsPort {
             }
             let applied = AppliedChange {
                 differences: differences(&updates, &missing),
-                warnings: self.check_retentions(&state, &file, consent).await?,
+                warnings: self.check_no_loss(&state, &file, consent).await?,
             };
             updates.retain(|update| !update.is_in_force);
             if consent == Consent::DryRun {

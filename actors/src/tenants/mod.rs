@@ -18,6 +18,7 @@ mod session;
 mod shares;
 mod steering;
 mod storage;
+mod thinning;
 mod token;
 
 pub(crate) use access::AccessPort;
@@ -29,3 +30,4 @@ pub(crate) use peers::Peers;
 pub(crate) use server::TenantsServer;
 pub(crate) use shares::Shares;
 pub(crate) use storage::StorageLimits;
+pub(crate) use thinning::{Thinner, disk_shortage};

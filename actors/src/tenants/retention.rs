@@ -1,11 +1,10 @@
-//! Refuses a change of limits that would delete stored traces without naming the shorter retention.
-
-use std::sync::Arc;
+//! Refuses a change of limits that would hide stored traces, unless the operator accepts their loss.
 
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::TenantId;
+use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::settings::StoredSettings;
-use spandrel_model::tenancy::{Consent, LimitsFile, Shortening};
+use spandrel_model::tenancy::{Consent, Limit, LimitsFile, Shortening};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire;
 use wire::tenants_answer::Body as Answer;
@@ -13,11 +12,11 @@ use wire::tenants_request::Body as Request;
 
 use super::TenantsPort;
 use super::limits::stored_limits;
-use crate::limits::TENANTS_ASKED_FOR_TRACES;
+use crate::limits::{HIDDEN_TRACES_SEARCH_MS, TENANTS_ASKED_FOR_TRACES};
 
 impl TenantsPort {
-    /// Returns a sentence for each retention that a change shortens.
-    pub(super) async fn check_retentions(
+    /// Returns a sentence for each retention and limit on stored bytes that a change lowers.
+    pub(super) async fn check_no_loss(
         &self,
         state: &ClusterState,
         change: &LimitsFile,
@@ -30,58 +29,87 @@ impl TenantsPort {
             state.retention_seconds,
         );
         let mut warnings: Vec<String> = found.iter().map(ToString::to_string).collect();
-        let unnamed = found
-            .iter()
-            .filter(|one| one.is_side_effect && consent != Consent::Loss);
-        for (asked, one) in unnamed.enumerate() {
-            if asked < TENANTS_ASKED_FOR_TRACES && self.has_no_traces(state, &one.tenant).await {
+        if consent == Consent::Loss {
+            return Ok(warnings);
+        }
+        for (asked, lower) in found.iter().enumerate() {
+            if asked < TENANTS_ASKED_FOR_TRACES && self.hides_nothing(state, lower).await {
                 continue;
             }
-            let advice = "name the retention that the tenant should have, or confirm the change with --i-accept-loss";
+            let advice = format!(
+                "name a higher {}, or confirm the change with --i-accept-loss",
+                lower.limit.name()
+            );
             if consent == Consent::DryRun {
                 warnings.push(format!(
                     "the change would be refused for tenant `{}`: {advice}",
-                    one.tenant
+                    lower.tenant
                 ));
                 break;
             }
             let all = match found.len() {
                 1 => String::new(),
-                tenants => format!(
-                    ". It shortens the retentions of {tenants} tenants, which --dry-run lists"
-                ),
+                limits => format!(". It lowers {limits} such limits, which --dry-run lists"),
             };
-            let message = format!("{one}. Nothing was changed: {advice}{all}");
+            let message = format!("{lower}. Nothing was changed: {advice}{all}");
             return Err(
-                PortError::new(ErrorClass::Invalid, "loss", message).with_tenant(&one.tenant)
+                PortError::new(ErrorClass::Invalid, "loss", message).with_tenant(&lower.tenant)
             );
         }
         Ok(warnings)
     }
 
     /// False in any doubt, such as a node that does not answer.
-    async fn has_no_traces(&self, state: &ClusterState, tenant: &TenantId) -> bool {
-        let (shared, cold) = (Arc::clone(&self.shared), self.shared.cold.settings(state));
-        if !shared.quotas.is_unused(&shared.storage, tenant)
-            || !shared.cold.lagging(&cold).is_empty()
-        {
-            return false;
+    async fn hides_nothing(&self, state: &ClusterState, lower: &Shortening) -> bool {
+        let now = self.shared.env.now();
+        if lower.limit == Limit::Retention {
+            let oldest = now.minus(lower.value.saturating_mul(UnixNanos::PER_SECOND));
+            return self.has_no_traces_before(&lower.tenant, oldest).await;
         }
-        if !cold.manifests.is_empty() {
-            let archived = self
-                .shared
-                .env
-                .block(move || shared.cold.catalogue.tenants())
-                .await;
-            if !archived.is_ok_and(|all| all.iter().all(|(other, _)| other != tenant)) {
-                return false;
-            }
-        }
+        let stored = self.stored_bytes(state, &lower.tenant).await;
+        // The newest hour stays whatever its size.
+        let bucket_nanos = self.shared.storage.bucket_nanos;
+        let this_hour = Bucket::containing(now, bucket_nanos).start(bucket_nanos);
+        stored.is_some_and(|bytes| bytes <= lower.value)
+            || self.has_no_traces_before(&lower.tenant, this_hour).await
+    }
+
+    async fn has_no_traces_before(&self, tenant: &TenantId, to: UnixNanos) -> bool {
+        let request = SearchRequest {
+            tenant: tenant.clone(),
+            filter: SearchFilter {
+                from: UnixNanos(0),
+                to,
+                ..SearchFilter::default()
+            },
+            limit: 1,
+            order: SearchOrder::Newest,
+            cursor: None,
+            include_dropped: false,
+            spans_per_set: 0,
+            timeout_ms: HIDDEN_TRACES_SEARCH_MS,
+        };
+        let answer = self.query.search(request).await;
+        answer.is_ok_and(|answer| answer.traces.is_empty() && answer.receipt.is_complete())
+    }
+
+    /// The size of one copy of a tenant's traces; `None` until all nodes have counted their blocks, and this node the archives.
+    async fn stored_bytes(&self, state: &ClusterState, tenant: &TenantId) -> Option<u64> {
+        let (shared, quotas) = (&self.shared, &self.shared.quotas);
+        let cold = shared.cold.settings(state);
+        let mut moved = cold.manifests.range(..cold.moved_before());
+        let is_counted = quotas.stored.covers(&shared.storage)
+            && moved.all(|(hour, _)| quotas.archived.has_hour(*hour));
         let request = Request::Use(wire::UseRequest {
             tenant: tenant.to_string(),
         });
         let (answers, silent) = self.peers.ask_all(&request).await;
-        let is_unused = |answer: &Answer| matches!(answer, Answer::Use(used) if used.is_unused);
-        silent.is_empty() && answers.iter().all(is_unused)
+        let parts = answers.iter().map(|answer| match answer {
+            Answer::Use(used) if used.is_counted => Some(used.stored_part),
+            _ => None,
+        });
+        let own = quotas.describe((state, shared.node), tenant, shared.env.now());
+        let bytes = parts.sum::<Option<u64>>()? + own.stored_part + quotas.archived.sum(tenant);
+        (is_counted && silent.is_empty()).then_some(bytes)
     }
 }

@@ -10,7 +10,7 @@ use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
 use super::shares::Report;
-use super::{Callers, Shares, keys, storage};
+use super::{Callers, Shares, Thinner, keys, storage};
 use crate::clock::GuardedClock;
 use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
@@ -19,6 +19,7 @@ pub(crate) struct TenantsServer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) callers: Arc<Callers>,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) thinner: Arc<Thinner>,
     pub(crate) clock: Arc<GuardedClock>,
 }
 
@@ -39,10 +40,10 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                 let tenant: TenantId =
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
                 let quotas = &self.shared.quotas;
-                let is_unused = quotas.is_unused(&self.shared.storage, &tenant);
+                let is_counted = quotas.stored.covers(&self.shared.storage);
                 Answer::Use(use_to_wire(
                     quotas.describe((&self.shares.state(), self.shared.node), &tenant, now),
-                    is_unused,
+                    is_counted,
                     self.shared.storage.journal.opened_at(),
                 ))
             }
@@ -56,6 +57,9 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                 Answer::Keys(keys::describe(&self.shared, &tenant))
             }
             Some(Request::Clock(request)) => Answer::Clock(self.clock.answer(request)),
+            Some(Request::DiskFit(_)) => Answer::DiskFit(wire::DiskFit {
+                fit: self.thinner.own_fit(),
+            }),
             Some(Request::OlderData(_)) => {
                 let progress = &self.shared.copy_progress;
                 Answer::OlderData(wire::OlderData {
@@ -75,7 +79,7 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
     }
 }
 
-fn use_to_wire(view: UseView, is_unused: bool, started_at: UnixNanos) -> wire::TenantUse {
+fn use_to_wire(view: UseView, is_counted: bool, started_at: UnixNanos) -> wire::TenantUse {
     let losses = view.losses.into_iter().map(|loss| wire::Loss {
         kind: loss.reason.kind().to_owned(),
         cause: loss.reason.cause().to_owned(),
@@ -91,7 +95,7 @@ fn use_to_wire(view: UseView, is_unused: bool, started_at: UnixNanos) -> wire::T
         stored_part: view.stored_part,
         indexed_values: view.indexed_values,
         indexed_keys: view.indexed_keys,
-        is_unused,
+        is_counted,
     }
 }
 

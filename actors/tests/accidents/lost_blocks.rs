@@ -82,7 +82,7 @@ async fn a_node_has_left_only_when_the_others_really_have_its_data() {
             .iter()
             .any(|one| one.node == NodeId(3) && one.needed_copies > 0)
     };
-    leaving.leave_node().await.unwrap();
+    leaving.leave_node(true).await.unwrap();
     pass(20).await;
     assert!(!is_needed().await);
 

@@ -306,7 +306,7 @@ async fn counts_outlive_their_nodes_and_only_a_crash_leaves_a_gap() {
     };
     send(&first, 1..=60).await;
 
-    fourth.node.admin().leave_node().await.unwrap();
+    fourth.node.admin().leave_node(true).await.unwrap();
     until(&first.node, |view| {
         let mut nodes = view.nodes.iter();
         nodes.any(|one| one.node == NodeId(4) && one.in_sync_shards + one.filling_shards == 0)

@@ -7,6 +7,7 @@ pub(crate) mod cost;
 mod cut_results;
 pub(crate) mod cuts;
 pub(crate) mod daily_budget;
+pub(crate) mod demo;
 pub(crate) mod distinct;
 pub(crate) mod doctor;
 pub(crate) mod explain;

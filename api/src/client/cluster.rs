@@ -17,11 +17,18 @@ impl Client {
     /// Drains the node: it hands over its shards and gets no new ones.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] when no other node is up, and as every call.
+    /// [`ClientError::Refused`] when no other node is up or fewer nodes than replicas would stay, and as every call.
     pub async fn leave_node(&self) -> Result<(), ClientError> {
-        let DoneResponse {} = self
-            .call::<(), _>(Method::POST, "/v1/admin/nodes/leave", None)
-            .await?;
+        self.leave_node_with(false).await
+    }
+
+    /// As [`Self::leave_node`]. With `accepts_loss`, fewer nodes than replicas may stay.
+    ///
+    /// # Errors
+    /// As [`Self::leave_node`].
+    pub async fn leave_node_with(&self, accepts_loss: bool) -> Result<(), ClientError> {
+        let route = format!("/v1/admin/nodes/leave?acceptLoss={accepts_loss}");
+        let DoneResponse {} = self.call::<(), _>(Method::POST, &route, None).await?;
         Ok(())
     }
 

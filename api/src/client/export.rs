@@ -7,6 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 
 use super::raw_codec::RawCodec;
 use super::{Client, ClientError};
+use crate::dto::DemoResponse;
 use crate::wire::grpc::EXPORT_PATH;
 
 /// The outcome of an acknowledged export.
@@ -19,6 +20,16 @@ pub struct ExportReply {
 }
 
 impl Client {
+    /// Whether the tenant has spans other than those of `spandrel demo`; `None` if the node could not find out. The
+    /// client's address must be an OTLP port.
+    ///
+    /// # Errors
+    /// As every call.
+    pub async fn has_real_spans(&self) -> Result<Option<bool>, ClientError> {
+        let answer: DemoResponse = self.get_of_tenant("/v1/demo").await?;
+        Ok(answer.has_real_spans)
+    }
+
     /// Sends the bytes of one `ExportTraceServiceRequest`. The client's address must be an OTLP/gRPC port.
     ///
     /// # Errors

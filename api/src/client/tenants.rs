@@ -57,7 +57,7 @@ impl Client {
         self.set_limits_with(tenant, limits, false).await.map(drop)
     }
 
-    /// As [`Self::set_limits`], and returns the differences. With `accepts_loss`, a retention may shrink as a side effect.
+    /// As [`Self::set_limits`], and returns the differences. With `accepts_loss`, a lower limit may hide stored traces.
     ///
     /// # Errors
     /// As [`Self::set_limits`].
@@ -135,7 +135,7 @@ impl Client {
         self.apply_limits_with(&body, false).await
     }
 
-    /// As [`Self::apply_limits`]. With `accepts_loss`, a retention may shrink as a side effect.
+    /// As [`Self::apply_limits`]. With `accepts_loss`, a lower limit may hide stored traces.
     ///
     /// # Errors
     /// As [`Self::apply_limits`].

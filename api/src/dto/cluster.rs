@@ -117,10 +117,26 @@ pub struct ClusterResponse {
     /// The zones that must not fail. Empty if there is only one zone.
     #[serde(default)]
     pub critical_zones: Vec<CriticalZone>,
+    /// Absent while the retention fits all disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_shortage: Option<DiskShortage>,
     /// Null while a majority of the voters confirms this answer. Otherwise it is only the last that the responding node
     /// knew.
     #[serde(default)]
     pub lost_majority: Option<LostMajority>,
+}
+
+/// More than half of a disk is used, and the retention will not fit it unless less is kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct DiskShortage {
+    /// The node whose disk fits worst.
+    pub node: String,
+    /// The policy is the default one, and its sample of healthy traces is thinned. Otherwise the disk will fill.
+    pub is_thinned: bool,
+    /// The share of that sample that is kept, or else the share of the kept spans that would fit; in millionths.
+    pub per_million: u32,
 }
 
 /// The responding node has no leader that a majority of the voters follows.
@@ -237,6 +253,11 @@ impl From<ClusterView> for ClusterResponse {
             lacking_copies: view.lacking_copies,
             lost_pieces: view.lost_pieces,
             critical_zones: zones.collect(),
+            disk_shortage: view.disk_shortage.map(|shortage| DiskShortage {
+                node: shortage.thinning.node.0.to_string(),
+                is_thinned: shortage.is_thinned,
+                per_million: shortage.thinning.per_million,
+            }),
             lost_majority: None,
         }
     }

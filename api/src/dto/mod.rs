@@ -6,6 +6,7 @@ mod cluster;
 mod cold;
 mod compare;
 mod cost;
+mod demo;
 mod doctor;
 mod dry_run;
 mod erasure;
@@ -32,8 +33,8 @@ pub use self::access::{
 };
 pub use self::causes::{ExampleSpan, FailureGroup, RepeatedCall, SelectedOperation};
 pub use self::cluster::{
-    ClusterNode, ClusterResponse, CriticalZone, JoinTokenResponse, LackingShard, LostMajority,
-    RemoveNodeRequest, SetReplicationRequest,
+    ClusterNode, ClusterResponse, CriticalZone, DiskShortage, JoinTokenResponse, LackingShard,
+    LostMajority, RemoveNodeRequest, SetReplicationRequest,
 };
 pub use self::cold::{
     ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse,
@@ -41,6 +42,7 @@ pub use self::cold::{
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 pub use self::cost::{CostAmount, CostResponse, CostRow};
+pub use self::demo::{DEMO_SERVICES, DemoResponse};
 pub use self::doctor::{DoctorResponse, Finding, FindingExample};
 pub use self::dry_run::{
     ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,

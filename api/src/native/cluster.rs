@@ -2,6 +2,7 @@
 
 use axum::Extension;
 use axum::extract::{Request, State};
+use axum::http::Uri;
 use axum::response::Response;
 use spandrel_model::ids::NodeId;
 use spandrel_model::tenancy::Permit;
@@ -9,6 +10,7 @@ use spandrel_model::tenancy::Permit;
 use super::admin::read_json;
 use super::{Native, json_response};
 use crate::dto::{ClusterResponse, DoneResponse, JoinTokenResponse, RemoveNodeRequest};
+use crate::input::parameters::Parameters;
 use crate::server::error::ApiError;
 
 pub(super) async fn cluster(State(native): State<Native>) -> Response {
@@ -17,8 +19,11 @@ pub(super) async fn cluster(State(native): State<Native>) -> Response {
     json_response(&cluster)
 }
 
-pub(super) async fn leave(State(native): State<Native>) -> Result<Response, ApiError> {
-    native.ports.admin.leave_node().await?;
+pub(super) async fn leave(State(native): State<Native>, uri: Uri) -> Result<Response, ApiError> {
+    let mut parameters = Parameters::parse(uri.query())?;
+    let accepts_loss = parameters.flag("acceptLoss")?.unwrap_or(false);
+    parameters.finish()?;
+    native.ports.admin.leave_node(accepts_loss).await?;
     Ok(json_response(&DoneResponse {}))
 }
 

@@ -10,8 +10,8 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ORIGIN, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
-use axum::response::Response;
-use axum::routing::post;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
@@ -28,6 +28,8 @@ use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes, is_quick
 use super::{
     CorsOrigin, Exports, chunk_bytes, no_route, offloaded, origins, response_of, within_deadline,
 };
+use crate::analysis::demo::has_real_spans;
+use crate::dto::DemoResponse;
 use crate::limits::{
     DEFAULT_EXPORT_DEADLINE_MS, GROWTH_STEP_BYTES, NAME_PARTS_TIMEOUT_MS, OFFLOAD_BYTES,
 };
@@ -84,6 +86,14 @@ pub(crate) fn routes() -> Routes<Exports> {
             "/api/v2/spans",
             post(zipkin).fallback(no_route),
         )
+        .add(Right::Ingest, "/v1/demo", get(demo))
+}
+
+async fn demo(State(exports): State<Exports>, headers: HeaderMap) -> Result<Response, ApiError> {
+    let tenant = tenant::from_headers(exports.ingest.as_ref(), &headers)?;
+    let has_real_spans = has_real_spans(exports.query.as_ref(), &tenant).await;
+    let body = json!(DemoResponse { has_real_spans }).to_string();
+    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 async fn otlp(State(exports): State<Exports>, request: Request<Body>) -> Response {

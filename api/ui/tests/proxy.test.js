@@ -229,7 +229,8 @@ describe("two teams behind nginx", { skip }, () => {
     const path = "/v1/services/eu%2Finvoices/operations";
     assert.match((await proxy.ask("GET", path, { token: billing.read })).text, /print/);
     assert.match(await proxy.command(`query trace ${invoice.traceId}`, billing.read), /print/);
-    await proxy.command(`demo --spans 10 --endpoint ${proxy.origin}`, billing.ingest);
+    const demo = `demo --spans 10 --beside-real-spans --endpoint ${proxy.origin}`;
+    await proxy.command(demo, billing.ingest);
     assert.match(await proxy.command("query search", billing.read), /api-gateway/);
   });
 

@@ -168,7 +168,10 @@ async fn keys_that_are_left_out_are_named_and_still_found() {
     tested.store_until(expected).await;
 
     // A limit.
-    tested.rules(&["apply"], "[]").await.unwrap();
+    tested
+        .rules(&["apply", "--i-accept-loss"], "[]")
+        .await
+        .unwrap();
     let set = ["tenant", "set", "default", "index_keys=1"];
     tested.run(&set).await;
     let expected = ["indexed", "beyond_limit", "beyond_limit", "indexed"];

@@ -26,6 +26,9 @@ pub struct DemoArgs {
     /// Tenant to send as
     #[arg(long, env = "SPANDREL_TENANT")]
     pub tenant: Option<String>,
+    /// Send even if the tenant has spans of other services
+    #[arg(long)]
+    pub beside_real_spans: bool,
     /// Spans per second; 0: as fast as they are acknowledged
     #[arg(long, default_value_t = 1_000.0)]
     pub rate: f64,

@@ -16,7 +16,14 @@ pub enum NodeCommand {
     /// Join a cluster, or come back to it
     Join(Box<JoinArgs>),
     /// Hand over the shards of the node that --addr names, and wait until it may be stopped
-    Leave(ClientArgs),
+    Leave {
+        /// Leave even if fewer running nodes than replicas stay
+        #[arg(long)]
+        i_accept_loss: bool,
+        /// How to reach the node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Take a node that is gone for good out of the cluster
     Remove {
         /// Its number, as `node status` shows it

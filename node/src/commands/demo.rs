@@ -10,7 +10,7 @@ use crate::demo::{self, DemoOptions};
 /// Sends traffic until it is stopped, then prints a report.
 ///
 /// # Errors
-/// The endpoint cannot be reached, or an option is invalid.
+/// The endpoint cannot be reached, the tenant has real spans, or an option is invalid.
 pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     for (option, share) in [
         ("--errors", args.errors),
@@ -35,6 +35,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         credentials,
         endpoint,
         tenant: args.tenant,
+        beside_real_spans: args.beside_real_spans,
         rate: args.rate,
         past: std::time::Duration::ZERO,
         duration: args.duration,

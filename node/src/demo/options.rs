@@ -58,6 +58,8 @@ pub struct DemoOptions {
     pub credentials: Credentials,
     /// The tenant; `None` to send none.
     pub tenant: Option<String>,
+    /// Whether to send although the tenant may have real spans.
+    pub beside_real_spans: bool,
     /// Spans per second over all connections; 0 for as fast as they are acknowledged.
     pub rate: f64,
     /// With a rate, the age of the first traces. Traces of the past are sent at once.
@@ -100,6 +102,7 @@ impl DemoOptions {
             endpoint: endpoint.into(),
             credentials: Credentials::default(),
             tenant: None,
+            beside_real_spans: false,
             rate: 240.0,
             past: Duration::ZERO,
             duration: None,

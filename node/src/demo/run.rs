@@ -38,6 +38,11 @@ pub enum DemoError {
     /// The endpoint cannot be reached or does not speak OTLP.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// Made-up spans would mix with real ones.
+    #[error(
+        "the tenant has real spans, and made-up ones would stay in its traces, statistics and map: send to a new tenant with `spandrel demo --tenant NAME`, or confirm it with `spandrel demo --beside-real-spans`"
+    )]
+    RealSpans,
     /// The history cannot be written.
     #[error("history file `{path}`: {source}")]
     History {
@@ -86,14 +91,35 @@ struct ConnectionResults {
     examples: Vec<Example>,
 }
 
+async fn connect(options: &DemoOptions) -> Result<Client, ClientError> {
+    let client = ClientOptions {
+        addr: options.endpoint.clone(),
+        tenant: options.tenant.clone(),
+        timeout_ms: EXPORT_TIMEOUT_MS,
+    };
+    Client::connect_with(client, options.credentials.clone()).await
+}
+
 /// Runs until the given duration or number of spans is reached or `stop` becomes true, then sends the remaining spans.
 ///
 /// # Errors
 /// [`DemoError::Client`] if the endpoint cannot be reached at the start. Later failures are retried and counted.
+/// [`DemoError::RealSpans`] if the tenant has real spans, unless the options allow that.
 pub async fn run(
     options: DemoOptions,
     stop: watch::Receiver<bool>,
 ) -> Result<DemoReport, DemoError> {
+    if !options.beside_real_spans {
+        match connect(&options).await?.has_real_spans().await {
+            Ok(Some(true)) => return Err(DemoError::RealSpans),
+            Ok(Some(false)) => {}
+            // A Collector cannot be asked. A refusal of the tenant or the token comes again with the first export.
+            Ok(None) | Err(_) if options.progress => {
+                eprintln!("warning: the endpoint does not tell whether the tenant has real spans");
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
     let history = options
         .history
         .as_deref()
@@ -110,13 +136,7 @@ pub async fn run(
     let ticks_before = processor_ticks();
     let mut connections = JoinSet::new();
     for stream in 0..shared.options.connections.max(1) {
-        let options = ClientOptions {
-            addr: shared.options.endpoint.clone(),
-            tenant: shared.options.tenant.clone(),
-            timeout_ms: EXPORT_TIMEOUT_MS,
-        };
-        let credentials = shared.options.credentials.clone();
-        let client = Client::connect_with(options, credentials).await?;
+        let client = connect(&shared.options).await?;
         connections.spawn(connection(Arc::clone(&shared), client, u64::from(stream)));
     }
     let mut tallies = Vec::new();

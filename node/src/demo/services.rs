@@ -239,3 +239,16 @@ fn uuid(rng: &mut ChaCha8Rng) -> String {
         part(20, 32)
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_know_the_services_of_the_demo() {
+        assert_eq!(
+            Service::ALL.map(Service::name),
+            spandrel_api::dto::DEMO_SERVICES
+        );
+    }
+}

@@ -291,7 +291,7 @@ async fn handle_orders(
     let mut asked = BTreeMap::new();
     while let Some(order) = orders.recv().await {
         let done = match order {
-            Order::Leave => admin.leave_node().await,
+            Order::Leave => admin.leave_node(true).await,
             Order::Remove(other) => {
                 // Its disk is gone: data that no other node has copied in time is lost, which the operator accepts in
                 // the end.

@@ -29,7 +29,7 @@ pub use base::{
     varint, yaml,
 };
 use base::{re2, tenant_limit};
-pub use control::{cluster, cold, edits, ports, settings, tenancy};
+pub use control::{cluster, cold, disk_forecast, edits, ports, settings, tenancy};
 pub use counts::{services, survey};
 pub use language::{evaluate, predicate, query, search, search_plan, series, template, traceql};
 pub use sampling::{policy, summary, verdict};

@@ -365,13 +365,6 @@ impl Quotas {
         self.table.lock().tenants.contains_key(tenant)
     }
 
-    /// Whether this node is sure that a tenant has nothing in its blocks, and has sent nothing to it lately.
-    pub fn is_unused(&self, storage: &crate::Storage, tenant: &TenantId) -> bool {
-        !self.is_active(tenant)
-            && self.stored.covers(storage)
-            && self.stored.hours(tenant).is_empty()
-    }
-
     /// Describes a tenant, for operators.
     pub fn describe(
         &self,

@@ -88,7 +88,7 @@ impl StoredBytes {
     }
 
     /// Whether every block has been counted at least once.
-    pub(super) fn covers(&self, storage: &Storage) -> bool {
+    pub fn covers(&self, storage: &Storage) -> bool {
         storage.blocks.buckets().is_ok_and(|blocks| {
             let table = self.0.lock();
             blocks
@@ -159,7 +159,12 @@ impl StoredBytes {
 
     /// The bytes of each tenant.
     pub fn sums(&self) -> Vec<(TenantId, u64)> {
-        self.0.lock().sums()
+        self.sums_from(Bucket(0))
+    }
+
+    /// The bytes of each tenant in this hour and the later ones.
+    pub fn sums_from(&self, first: Bucket) -> Vec<(TenantId, u64)> {
+        self.0.lock().sums(first)
     }
 }
 
@@ -189,9 +194,10 @@ impl Table {
         );
     }
 
-    fn sums(&self) -> Vec<(TenantId, u64)> {
+    fn sums(&self, first: Bucket) -> Vec<(TenantId, u64)> {
         let mut sums = vec![0_u64; self.names.len()];
-        for (number, size) in self.blocks.values().flat_map(|counted| &counted.sizes) {
+        let blocks = self.blocks.range(first..);
+        for (number, size) in blocks.flat_map(|(_, counted)| &counted.sizes) {
             if let Some(sum) = sums.get_mut(*number as usize) {
                 *sum += u64::from(*size) << 10;
             }
@@ -211,7 +217,7 @@ impl Table {
                 .set(values as f64);
         };
         let mut others = (0, 0, KeyCounts::default());
-        for (tenant, bytes) in self.sums() {
+        for (tenant, bytes) in self.sums(Bucket(0)) {
             if self.labelled.len() < MAX_LABELLED_TENANTS {
                 self.labelled.insert(tenant.clone());
             }

@@ -7,7 +7,7 @@ use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::settings::{ClusterSetting, ColdTier, Kind, Retention, Update};
 use spandrel_model::tenancy::{
-    Author, DEFAULT_TIER, EffectiveLimits, KeptFrom, Limit, OwnLimits, Tier,
+    Author, DEFAULT_TIER, EffectiveLimits, KeptFrom, OwnLimits, Shortening, Tier,
 };
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::SavedSettings;
@@ -15,9 +15,6 @@ use spandrel_storage::archive::SavedSettings;
 use crate::cold::ColdNode;
 use crate::cold::error::ColdError;
 use crate::cold::saved::settings_to_save;
-
-/// The limits by which stored traces are deleted.
-const DELETING: [Limit; 2] = [Limit::Retention, Limit::StoredBytes];
 
 /// The limits of a cluster, with those of the tier `default` and of every tenant even if they are empty.
 struct Limits {
@@ -91,7 +88,7 @@ impl Limits {
             .map(|(_, own)| own.clone())
             .unwrap_or_default();
         for (side, its) in sides {
-            for limit in DELETING {
+            for limit in Shortening::LIMITS {
                 let wanted = side.effective(its).get(limit).0;
                 if self.effective(&own).get(limit).0 < wanted {
                     own.limits.insert(limit, wanted);

@@ -75,7 +75,10 @@ async fn a_node_needs_no_record_of_a_shard_that_it_has_lost_under_load() {
     let removal = async {
         pass(1).await;
         let admin = nodes[2].node.admin();
-        let (left, ()) = tokio::join!(admin.leave_node(), move_shards(&nodes[0].node, 1, &[1, 2]));
+        let (left, ()) = tokio::join!(
+            admin.leave_node(true),
+            move_shards(&nodes[0].node, 1, &[1, 2])
+        );
         left.unwrap();
     };
     tokio::join!(load, removal);

@@ -464,11 +464,12 @@ impl Admin for Fake {
                 lacking_copies: 9,
                 lost_pieces: 0,
                 critical_zones: Vec::new(),
+                disk_shortage: None,
             }
         })
     }
 
-    fn leave_node(&self) -> PortFuture<'_, ()> {
+    fn leave_node(&self, _: bool) -> PortFuture<'_, ()> {
         Box::pin(async move {
             let message = "no other node is up";
             Err(PortError::new(ErrorClass::Invalid, "last_node", message))

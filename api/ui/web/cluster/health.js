@@ -32,6 +32,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
  * @property {number} lackingCopies
  * @property {number} [lostPieces]
  * @property {{ zone: string }[]} [criticalZones]
+ * @property {{ node: string, isThinned: boolean }} [diskShortage]
  * @property {{ since: string | null } | null} lostMajority
  */
 
@@ -130,9 +131,16 @@ function down({ nodes, lacking, effectiveReplication }) {
  * @param {Cluster} cluster
  * @returns {Finding[]}
  */
-function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
+function others({ nodes, lacking, lackingCopies, effectiveReplication, diskShortage }) {
   /** @type {Finding[]} */
   const found = [];
+  if (diskShortage) {
+    const text = `The retention does not fit the disk of node ${diskShortage.node}.`;
+    const advice = diskShortage.isThinned
+      ? "Fewer healthy traces are kept, and all failed and slow traces. For details:"
+      : "A full disk refuses all spans. For remedies:";
+    found.push({ text, advice, command: "spandrel node status", isBad: !diskShortage.isThinned });
+  }
   for (const node of nodes) {
     if (node.state === "full") {
       const text = `The disk of node ${node.node} is nearly full.`;

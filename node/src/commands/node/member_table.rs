@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use spandrel_api::dto::{ClusterNode, ClusterResponse, CriticalZone, LostMajority};
+use spandrel_api::dto::{ClusterNode, ClusterResponse, CriticalZone, DiskShortage, LostMajority};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::{counted, format_rounded_size};
 
@@ -55,7 +55,8 @@ pub(super) fn render(view: &ClusterResponse) -> String {
             let lost = lines("LAST COPY", lost_blocks);
             let damaged = lines("DAMAGED", damaged_blocks);
             let copying: String = view.nodes.iter().filter_map(copying).collect();
-            lacking(view) + &copying + &damaged + &lost + &lost_data(view) + &zones
+            let disk: String = view.disk_shortage.iter().map(disk_shortage).collect();
+            lacking(view) + &copying + &damaged + &lost + &lost_data(view) + &zones + &disk
         }
     };
     table(&head, &rows) + &replicas
@@ -86,6 +87,19 @@ fn copying(node: &ClusterNode) -> Option<String> {
         copying.percent,
         format_rounded_size(copying.copied_bytes),
     ))
+}
+
+fn disk_shortage(shortage: &DiskShortage) -> String {
+    let node = escape(&shortage.node);
+    let percent = f64::from(shortage.per_million / 100) / 100.0;
+    if shortage.is_thinned {
+        return format!(
+            "THINNING    the policy keeps {percent} % of its sample of healthy traces, so that the retention fits the disk of node {node}; failed and slow traces are all kept\n            for more, enlarge the disk or move hours with `spandrel cold on URL --after 1d`\n"
+        );
+    }
+    format!(
+        "DISK FILLS  only {percent} % of what the policy keeps fits the disk of node {node} for the retention, and a full disk refuses all spans\n            keep less with `spandrel tenant set NAME kept_bytes_per_day=SIZE`, or move hours with `spandrel cold on URL --after 1d`\n"
+    )
 }
 
 fn critical_zone(zone: &CriticalZone) -> String {
@@ -291,6 +305,7 @@ pub(super) mod tests {
             lacking_copies: 0,
             lost_pieces: 0,
             critical_zones: Vec::new(),
+            disk_shortage: None,
             lost_majority: None,
         }
     }
@@ -380,6 +395,24 @@ pub(super) mod tests {
         let shown = render(&view);
         assert!(shown.contains("too few nodes have room"), "{shown}");
         assert!(!shown.contains("they are being made"), "{shown}");
+    }
+
+    #[test]
+    fn a_disk_that_is_too_small_is_named_with_a_command() {
+        for (is_thinned, says) in [
+            (true, "THINNING    the policy keeps 12.34 % of"),
+            (false, "`spandrel tenant set NAME kept_bytes_per_day=SIZE`"),
+        ] {
+            let shortage =
+                serde_json::json!({"node": "2", "isThinned": is_thinned, "perMillion": 123_456});
+            let mut view = view();
+            view.disk_shortage = serde_json::from_value(shortage).unwrap();
+            let shown = render(&view);
+            assert!(
+                shown.contains(says) && shown.contains("disk of node 2"),
+                "{shown}"
+            );
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spandrel_api::dto::{ClusterNode, ClusterResponse};
+use spandrel_api::dto::ClusterNode;
 use spandrel_model::amount::counted;
 
 use super::member_table::{damaged_blocks, lost_blocks, lost_data, or_zones, without_majority};
@@ -20,12 +20,9 @@ const VOTE_CHECKS: u32 = 10;
 ///
 /// # Errors
 /// A message with advice.
-pub async fn leave(args: &ClientArgs) -> anyhow::Result<()> {
+pub async fn leave(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> {
     let client = connect(args).await?;
-    client.leave_node().await?;
-    if let Some(warning) = too_few_nodes(&client.cluster().await?) {
-        eprintln!("warning: {warning}");
-    }
+    client.leave_node_with(accept_loss).await?;
     let (mut shown, mut vote_checks) = (None, 0);
     loop {
         let view = client.cluster().await?;
@@ -153,19 +150,6 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
     }
 }
 
-/// A warning if fewer nodes stay than each shard should have replicas.
-fn too_few_nodes(view: &ClusterResponse) -> Option<String> {
-    let others = view.nodes.iter().filter(|node| node.node != view.asked);
-    let staying = others
-        .filter(|node| matches!(node.state.as_str(), "up" | "full"))
-        .count();
-    (staying < usize::from(view.replication)).then(|| format!(
-        "this leaves {} for {}, so all data will have fewer copies: add a node with `spandrel node join`",
-        counted(staying, "running node", "running nodes"),
-        counted(u32::from(view.replication), "replica", "replicas")
-    ))
-}
-
 fn next_steps(node: &str) -> String {
     let node = escape(node);
     format!(
@@ -191,17 +175,7 @@ fn progress(node: &ClusterNode) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::node::member_table::tests::{node, view};
-
-    #[test]
-    fn leaving_warns_of_fewer_nodes_than_replicas() {
-        let mut view = view();
-        view.nodes.extend([node(3, "voter"), node(4, "learner")]);
-        assert_eq!(too_few_nodes(&view), None);
-        view.nodes[3].state = "draining".to_owned();
-        let warning = too_few_nodes(&view).unwrap();
-        assert!(warning.contains("2 running nodes for 3 replicas"));
-    }
+    use crate::commands::node::member_table::tests::node;
 
     #[test]
     fn a_leaving_node_shows_progress_and_next_steps() {

@@ -31,9 +31,9 @@ impl NodeCommand {
                 Scope::AsGiven
             }
             Self::Status { client, .. } => Scope::Cluster(SHOW_TENANT, client),
-            Self::Leave(client) | Self::Remove { client, .. } | Self::Repair { client, .. } => {
-                Scope::Cluster(NO_TENANT, client)
-            }
+            Self::Leave { client, .. }
+            | Self::Remove { client, .. }
+            | Self::Repair { client, .. } => Scope::Cluster(NO_TENANT, client),
         }
     }
 }
@@ -53,7 +53,10 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
             return start::run(options, start, clock).await;
         }
         NodeCommand::Join(args) => return join::run(*args, clock).await,
-        NodeCommand::Leave(client) => return members::leave(&client).await,
+        NodeCommand::Leave {
+            i_accept_loss,
+            client,
+        } => return members::leave(i_accept_loss, &client).await,
         NodeCommand::Remove {
             node,
             i_accept_loss,

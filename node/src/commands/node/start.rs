@@ -141,6 +141,7 @@ pub async fn run(
             credentials.token = Some(token);
             let demo = DemoOptions {
                 credentials,
+                beside_real_spans: is_new,
                 past: if is_new { DEMO_PAST } else { Duration::ZERO },
                 ..DemoOptions::for_a_node(endpoint, seed)
             };

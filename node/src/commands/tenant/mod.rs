@@ -81,7 +81,7 @@ pub enum TenantCommand {
         /// Such as spans_per_second=20000, bytes_per_second=10MB or tier=gold
         #[arg(required = true, value_name = "LIMIT=VALUE")]
         limits: Vec<String>,
-        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        /// Delete the stored traces that a shorter retention or a lower `stored_bytes` hides
         #[arg(long)]
         i_accept_loss: bool,
         /// How to reach a node
@@ -95,7 +95,7 @@ pub enum TenantCommand {
         /// Such as queries
         #[arg(required = true, value_name = "LIMIT")]
         limits: Vec<String>,
-        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        /// Delete the stored traces that a shorter retention or a lower `stored_bytes` hides
         #[arg(long)]
         i_accept_loss: bool,
         /// How to reach a node
@@ -110,7 +110,7 @@ pub enum TenantCommand {
         /// Only show the differences
         #[arg(long)]
         dry_run: bool,
-        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        /// Delete the stored traces that a shorter retention or a lower `stored_bytes` hides
         #[arg(long)]
         i_accept_loss: bool,
         /// How to reach a node

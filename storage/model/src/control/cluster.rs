@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, ShardId, UnixNanos};
+use crate::settings::Thinning;
 
 /// The state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +159,17 @@ pub struct ClusterView {
     pub lost_pieces: u32,
     /// The zones that must not fail, by name. Empty if there is only one zone.
     pub critical_zones: Vec<ZoneRisk>,
+    /// Set while the retention will not fit a disk.
+    pub disk_shortage: Option<DiskShortage>,
+}
+
+/// More than half of a disk is used, and the retention will not fit it unless less is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskShortage {
+    /// The node, and the share of the traces that fits.
+    pub thinning: Thinning,
+    /// The policy is the default one, so its sample of healthy traces is thinned to that share.
+    pub is_thinned: bool,
 }
 
 /// A join token that was just created. It cannot be shown again.

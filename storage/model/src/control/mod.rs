@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod cold;
+pub mod disk_forecast;
 pub mod edits;
 pub mod ports;
 pub mod settings;

@@ -460,8 +460,9 @@ pub trait Admin: Send + Sync {
     /// stopped and removed.
     ///
     /// # Errors
-    /// `Invalid` when no other node is up; `Unavailable` when the settings cannot be replicated now.
-    fn leave_node(&self) -> PortFuture<'_, ()>;
+    /// `Invalid` when no other node is up, or when fewer nodes than replicas would stay and `accepts_loss` is false;
+    /// `Unavailable` when the settings cannot be replicated now.
+    fn leave_node(&self, accepts_loss: bool) -> PortFuture<'_, ()>;
 
     /// Removes a node from the cluster for good.
     ///

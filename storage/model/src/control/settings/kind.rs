@@ -75,15 +75,18 @@ impl Kind {
     pub const ERASURE: Self = Self::new("erasure", "erasure", Cluster("last"));
     /// The progress of an erasure, by node or for the store.
     pub const ERASURE_REPORT: Self = Self::new("erasure_report", "progress of the erasure", Named);
+    /// The share of the healthy traces for which the disks have room.
+    pub const THINNING: Self = Self::new("thinning", "thinning", Cluster("disks"));
 
     /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store and of the nodes.
-    pub const NOT_SAVED: [Self; 6] = [
+    pub const NOT_SAVED: [Self; 7] = [
         Self::TOKEN,
         Self::SIGN_IN,
         Self::COLD,
         Self::COLD_DAY,
         Self::RESTORE,
         Self::ERASURE_REPORT,
+        Self::THINNING,
     ];
 
     /// Declares a kind.

@@ -12,6 +12,7 @@ mod replication;
 mod retention;
 mod span_links;
 mod stored;
+mod thinning;
 mod update;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub use replication::Replication;
 pub use retention::{Retention, longest_retention};
 pub use span_links::{SpanLink, SpanLinks};
 pub use stored::{Stored, StoredSettings};
+pub use thinning::Thinning;
 pub use update::{Difference, Update};
 
 use crate::error::PortError;

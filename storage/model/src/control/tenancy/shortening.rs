@@ -1,23 +1,27 @@
-//! Finds the tenants whose retention a change of limits shortens, and whether the change says so itself.
+//! Finds the tenants for which a change of limits lowers a limit that deletes traces.
 
 use std::fmt;
 
-use super::{DEFAULT_TIER, EffectiveLimits, Limit, LimitsFile, Origin, OwnLimits, Setting};
+use super::{EffectiveLimits, Limit, LimitsFile, Origin, OwnLimits, Setting};
 use crate::ids::TenantId;
 
-/// The retention of a tenant becomes shorter.
+/// The retention of a tenant becomes shorter, or its limit on stored bytes lower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortening {
     /// The tenant.
     pub tenant: TenantId,
-    /// The change does not write the new value: it leaves a retention out, or puts the tenant into another tier.
-    pub is_side_effect: bool,
+    /// One of [`Self::LIMITS`].
+    pub limit: Limit,
+    /// The new value, in seconds or bytes.
+    pub value: u64,
     before: Setting,
-    after: Setting,
     origin: Origin,
 }
 
 impl Shortening {
+    /// The limits by which stored traces are deleted.
+    pub const LIMITS: [Limit; 2] = [Limit::Retention, Limit::StoredBytes];
+
     /// The shortenings among `tenants` when `change` replaces parts of `stored`. The cluster keeps `cluster_seconds`.
     #[must_use]
     pub fn find(
@@ -29,46 +33,39 @@ impl Shortening {
         let none = OwnLimits::default();
         let old_tier = |name: &str| stored.tiers.get(name);
         let new_tier = |name: &str| change.tiers.get(name).or(old_tier(name));
-        let written = |tier: Option<&OwnLimits>| tier?.limits.get(&Limit::Retention).copied();
-        let seconds = |limits: &EffectiveLimits| limits.value(Limit::Retention).unwrap_or(u64::MAX);
-        let found = tenants.into_iter().filter_map(|tenant| {
+        let mut found = Vec::new();
+        for tenant in tenants {
             let own = stored.tenants.get(&tenant).unwrap_or(&none);
             let old = EffectiveLimits::of(own, old_tier, cluster_seconds);
-            let new = EffectiveLimits::of(
-                change.tenants.get(&tenant).unwrap_or(own),
-                new_tier,
-                cluster_seconds,
-            );
-            let ((before, source), (after, origin)) =
-                (old.get(Limit::Retention), new.get(Limit::Retention));
-            let had_default = *source == Origin::Cluster
-                || matches!(source, Origin::Tier(name) if name == DEFAULT_TIER);
-            let is_named = match origin {
-                Origin::Tenant => true,
-                Origin::Tier(name) => {
-                    written(old_tier(name)) != Some(after) && (source == origin || had_default)
-                }
-                Origin::Cluster | Origin::BuiltIn => false,
-            };
-            (seconds(&new) < seconds(&old)).then(|| Self {
-                tenant,
-                is_side_effect: !is_named,
-                before,
-                after,
-                origin: origin.clone(),
-            })
-        });
-        found.collect()
+            let own = change.tenants.get(&tenant).unwrap_or(own);
+            let new = EffectiveLimits::of(own, new_tier, cluster_seconds);
+            for limit in Self::LIMITS {
+                let is_lower = |value: &u64| *value < old.value(limit).unwrap_or(u64::MAX);
+                found.extend(new.value(limit).filter(is_lower).map(|value| Self {
+                    tenant: tenant.clone(),
+                    limit,
+                    value,
+                    before: old.get(limit).0,
+                    origin: new.get(limit).1.clone(),
+                }));
+            }
+        }
+        found
     }
 }
 
 impl fmt::Display for Shortening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [before, after] = [self.before, self.after].map(|value| Limit::Retention.show(value));
+        let before = self.limit.show(self.before);
+        let after = self.limit.show(Setting::Of(self.value));
         let (tenant, origin) = (&self.tenant, &self.origin);
+        let (change, lost) = match self.limit {
+            Limit::Retention => ("shortens the retention", "traces and archives older than"),
+            _ => ("lowers stored_bytes", "oldest hours beyond"),
+        };
         write!(
             f,
-            "this change shortens the retention of tenant `{tenant}` from {before} to {after} ({origin}), which deletes its traces and archives older than {after}"
+            "this change {change} of tenant `{tenant}` from {before} to {after} ({origin}), which deletes its {lost} {after}"
         )
     }
 }
@@ -77,33 +74,29 @@ impl fmt::Display for Shortening {
 mod tests {
     use super::*;
 
-    const STORED: &str = "{tiers: {gold: {retention: 90d}, free: {retention: 1d}}, tenants: {own: {retention: 400d}, tiered: {tier: gold}}}";
+    const STORED: &str = "{tiers: {gold: {retention: 90d}, free: {stored_bytes: 1GB}}, tenants: {own: {retention: 400d}, tiered: {tier: gold}}}";
 
     #[test]
-    fn only_a_retention_that_the_change_writes_is_no_side_effect() {
-        let cases: [(&str, &[(&str, bool)]); 11] = [
+    fn lower_limits_are_found_wherever_they_come_from() {
+        let cases: [(&str, &[&str]); 10] = [
             (STORED, &[]),
             ("tenants: {plain: {tier: gold}}", &[]),
-            ("tenants: {own: {retention: 2d}}", &[("own", false)]),
-            ("tiers: {gold: {retention: 2d}}", &[("tiered", false)]),
+            ("tenants: {own: {retention: 2d}}", &["own retention"]),
+            ("tiers: {gold: {retention: 2d}}", &["tiered retention"]),
+            ("tenants: {own: {queries: 32}}", &["own retention"]),
+            ("tenants: {tiered: {}}", &["tiered retention"]),
+            ("tiers: {gold: {queries: 32}}", &["tiered retention"]),
             (
-                "{tiers: {new: {retention: 2d}}, tenants: {plain: {tier: new}}}",
-                &[("plain", false)],
-            ),
-            ("tenants: {own: {queries: 32}}", &[("own", true)]),
-            ("tenants: {tiered: {}}", &[("tiered", true)]),
-            ("tiers: {gold: {queries: 32}}", &[("tiered", true)]),
-            (
-                "{tiers: {free: {retention: 1d}}, tenants: {plain: {tier: free}}}",
-                &[("plain", true)],
+                "tenants: {plain: {stored_bytes: 1GB}}",
+                &["plain stored_bytes"],
             ),
             (
-                "{tiers: {new: {retention: 2d}}, tenants: {tiered: {tier: new}}}",
-                &[("tiered", true)],
+                "tenants: {tiered: {tier: free}}",
+                &["tiered retention", "tiered stored_bytes"],
             ),
             (
                 "{tiers: {default: {retention: 2d}}, tenants: {own: {}}}",
-                &[("own", true), ("plain", false)],
+                &["own retention", "plain retention"],
             ),
         ];
         for (yaml, expected) in cases {
@@ -112,7 +105,7 @@ mod tests {
             let found = Shortening::find(tenants.into(), &stored, &change, 7 * 86_400);
             let found = found
                 .iter()
-                .map(|one| (one.tenant.as_str(), one.is_side_effect));
+                .map(|lower| format!("{} {}", lower.tenant, lower.limit.name()));
             assert_eq!(found.collect::<Vec<_>>(), expected, "{yaml}");
         }
     }

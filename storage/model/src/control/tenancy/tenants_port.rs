@@ -16,7 +16,7 @@ use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 pub enum Consent {
     /// It is only checked and described.
     DryRun,
-    /// It is made, unless it shortens the retention of stored traces as a side effect.
+    /// It is made, unless it hides stored traces.
     Change,
     /// It is made even then.
     Loss,
@@ -27,7 +27,7 @@ pub enum Consent {
 pub struct AppliedChange {
     /// The tiers and tenants that change.
     pub differences: Vec<LimitsChange>,
-    /// A sentence for each tenant whose retention becomes shorter.
+    /// A sentence for each tenant whose retention or limit on stored bytes becomes lower.
     pub warnings: Vec<String>,
 }
 

@@ -41,4 +41,4 @@ pub const DEFAULT_POLICY: &str = include_str!("default.yaml");
 pub const KEEP_ALL_POLICY: &str = include_str!("keep_all.yaml");
 
 #[cfg(test)]
-mod test_support;
+pub(crate) mod test_support;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::DEFAULT_POLICY;
 use super::compile::{Compiler, PolicyPath, condition_only, name_of};
 use super::decide::bound::BoundPolicy;
 use super::decide::expression::{Class, Expression, Levels};
@@ -175,6 +176,21 @@ impl PolicySet {
         };
         let lines = self.policies.iter().map(line);
         lines.chain(self.flows.map(Flows::describe)).collect()
+    }
+
+    /// True when the policies are those of [`DEFAULT_POLICY`], whatever the comments, times and flows are. A cluster that
+    /// was founded before the type `dynamic` existed has `throughput` in its place.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        let earlier = DEFAULT_POLICY
+            .replace("type: dynamic", "type: throughput")
+            .replace("attributes:", "# attributes:");
+        let texts = |set: &Self| Vec::from_iter(set.policies.iter().map(|one| one.text.clone()));
+        let keeps_only = self.with_role(Role::Drop).next().is_none();
+        let mut defaults = [DEFAULT_POLICY, &earlier].into_iter();
+        keeps_only
+            && defaults
+                .any(|yaml| Self::compile(yaml, 0).is_ok_and(|set| texts(&set) == texts(self)))
     }
 
     /// The bounds for keeping linked traces; `None` if none are kept.

@@ -303,3 +303,16 @@ fn the_annotated_sample_is_valid() {
     }
     assert_eq!(set.describe().len(), 21);
 }
+
+#[test]
+fn only_the_policies_of_the_default_file_count_as_the_default() {
+    let is_default = |yaml: &str| PolicySet::parse(yaml, 1).unwrap().is_default();
+    let founded_earlier = "policies:
+  - {name: errors, type: status_code, status_codes: [ERROR]}
+  - {name: slow, type: latency, threshold_ms: 1000}
+  - {name: healthy, type: throughput, traces_per_second: 100}";
+    assert!(is_default(&format!("# ours\n{DEFAULT_POLICY}")));
+    assert!(is_default(founded_earlier));
+    assert!(!is_default(&DEFAULT_POLICY.replace(": 100 ", ": 200 ")));
+    assert!(!is_default(KEEP_ALL_POLICY));
+}

@@ -125,7 +125,7 @@ impl Limiters {
         self.retired = last;
     }
 
-    /// Scales the limits for healthy traces (those without an error) while the node is under memory pressure, from 1
+    /// Scales the limits for healthy traces (those without an error) while memory or disks are short, from 1
     /// (unchanged) to 0 (nothing). Traces with an error always get the whole limit. NaN counts as 1.
     pub fn set_tightening(&mut self, factor: f64) {
         self.tightening = if factor.is_nan() {
