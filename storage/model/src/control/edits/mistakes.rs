@@ -22,6 +22,7 @@ impl RulesFile {
             warnings.extend(self.shadowed(number, rule));
             warnings.extend(self.idle_no_index(number, rule));
             warnings.extend(renames_status_message(number, rule));
+            warnings.extend(keeps_everything(number, rule));
             warnings.extend(self.copy_of_dropped(number, rule));
             warnings.extend(self.passes_allowlist(number, rule));
         }
@@ -265,6 +266,12 @@ impl RulesFile {
             "rule {number} leaves the old span name in the clear: add a rule for `{EARLIER_NAME}`, `allow` if it may stay"
         ))
     }
+}
+
+fn keeps_everything(number: usize, rule: &Rule) -> Option<String> {
+    matches!(rule.key_and_action(), Some(("*", KeyAction::Keep))).then(|| {
+        format!("rule {number} exempts every key from the built-in rules, so credentials are stored: name the keys, or use `allow`")
+    })
 }
 
 /// Whether a rule with the pattern matches all that one with `key` does.

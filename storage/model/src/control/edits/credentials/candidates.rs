@@ -6,10 +6,11 @@ use std::sync::LazyLock;
 use aho_corasick::{AhoCorasick, MatchKind};
 
 use super::names::{ENDING_BYTES, Place, secret_named};
-use super::text::{is_in_name, run};
+use super::shapes::{PROGRAMS, SHAPES};
+use super::text::{after_any, is_in_name, run};
 
 /// Each name that `names.rs` and `text.rs` know contains one of these stems, in any letter case.
-const STEMS: [&str; 16] = [
+const STEMS: [&str; 13] = [
     "auth",
     "bearer",
     "cookie",
@@ -20,10 +21,7 @@ const STEMS: [&str; 16] = [
     "pass",
     "pwd",
     "secret",
-    "sessid",
-    "session-id",
-    "session_id",
-    "sessionid",
+    "sess",
     "sig",
     "token",
 ];
@@ -32,32 +30,56 @@ const CHUNK_BYTES: usize = 4096;
 /// The bytes that a chunk shares with the next chunk: more than any stem has.
 const OVERLAP_BYTES: usize = 16;
 
-#[allow(clippy::expect_used)] // building fails only for billions of states
-static SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
-    let mut builder = AhoCorasick::builder();
-    let search = builder.match_kind(MatchKind::LeftmostFirst).build(STEMS);
-    search.expect("the stems are few")
+/// What follows `sess` in a secret name. As whole stems they would slow the search down by a third.
+const SESSION_IDS: [&str; 4] = ["id", "ion-id", "ion_id", "ionid"];
+
+static STEM_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| search_for(STEMS));
+/// A search of its own, because one search for all words meets so many false matches that it takes twice as long.
+static SHAPE_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
+    let prefixes = SHAPES.iter().map(|shape| shape.prefix);
+    search_for(prefixes.chain(PROGRAMS.map(|(program, _)| program)))
 });
 
-/// One bit for each byte of a request. It is set for each `@`, and for the last letter of each stem that
-/// may be part of a secret name.
+#[allow(clippy::expect_used)] // building fails only for billions of states
+fn search_for(words: impl IntoIterator<Item = &'static str>) -> AhoCorasick {
+    let mut builder = AhoCorasick::builder();
+    let search = builder.match_kind(MatchKind::LeftmostFirst).build(words);
+    search.expect("the words are few")
+}
+
+/// One bit for each byte of a request. It is set for each `@` behind a word with a colon, and for the last letter of each stem that
+/// may be part of a secret name, of each prefix of a token and of each program.
 pub(super) struct Candidates(Vec<u64>);
 
 impl Candidates {
     pub(super) fn of(request: &[u8]) -> Self {
         let mut words = vec![0; request.len().div_ceil(64)];
         let mut set = |offset: usize| words[offset / 64] |= 1 << (offset % 64);
-        memchr::memchr_iter(b'@', request).for_each(&mut set);
+        // A fifth of all spans has this byte in an id or a time.
+        for at in memchr::memchr_iter(b'@', request) {
+            let before = request[..at].iter().rev();
+            let mut user = before.take_while(|byte| **byte > b' ' && **byte != b'@');
+            if user.any(|byte| *byte == b':') {
+                set(at);
+            }
+        }
+        SHAPE_SEARCH
+            .find_iter(request)
+            .for_each(|shape| set(shape.end() - 1));
         let mut buffer = [0; CHUNK_BYTES + OVERLAP_BYTES];
         for start in (0..request.len()).step_by(CHUNK_BYTES) {
             let chunk = &request[start..request.len().min(start + buffer.len())];
             let lowercase = &mut buffer[..chunk.len()];
             lowercase.copy_from_slice(chunk);
             lowercase.make_ascii_lowercase();
-            for stem in SEARCH.find_iter(&*lowercase) {
-                let is_common = matches!(&lowercase[stem.range()], b"auth" | b"key");
+            for stem in STEM_SEARCH.find_iter(&*lowercase) {
                 let end = start + stem.end();
-                if !is_common || may_be_secret(request, end) {
+                let is_candidate = match &lowercase[stem.range()] {
+                    b"auth" | b"key" => may_be_secret(request, end),
+                    b"sess" => after_any(&request[end..], &SESSION_IDS).is_some(),
+                    _ => true,
+                };
+                if is_candidate {
                     set(end - 1);
                 }
             }
@@ -99,8 +121,10 @@ mod tests {
     fn a_stem_is_found_across_the_border_of_two_chunks() {
         for stem in STEMS {
             for start in CHUNK_BYTES - OVERLAP_BYTES..=CHUNK_BYTES {
-                let request = " ".repeat(start) + &stem.to_uppercase() + "=";
-                let (candidates, last) = (Candidates::of(request.as_bytes()), request.len() - 2);
+                let after = if stem == "sess" { "ID=" } else { "=" };
+                let request = " ".repeat(start) + &stem.to_uppercase() + after;
+                let (candidates, last) =
+                    (Candidates::of(request.as_bytes()), start + stem.len() - 1);
                 assert_eq!(candidates.first(0..request.len()), Some(last));
                 assert_eq!(candidates.first(0..last), None);
             }

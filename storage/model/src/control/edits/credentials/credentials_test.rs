@@ -17,6 +17,7 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
         ChangeReason::SecretHeader,
         r#"curl -H 'Authorization: Bearer «abc»' -H "Cookie: «a=1; b=2»" host
            sent Proxy-Authorization: Basic «YW5uOng=» twice
+           map[Accept:[*/*] Authorization:[«Basic YW5u»]]
            Authorization: «Digest user="ann", response="6629"»
            refused Bearer «eyJhbGci.eyJzdWIi.c2ln0», try again
            {"authorization": ["«Bearer x»", "«y»"], "accept": ["*/*"]}"#,
@@ -58,6 +59,10 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
         r#"server --db-password=«a;b&c» --port=8080
            server --password «x» --token "«a b»" --api-key --verbose
            java -Djavax.net.ssl.keyStorePassword=«x» -jar a.jar
+           curl -sS -u bob:«x» https://a.example; mysql -h db -p«x» shop | redis-cli -a '«x»' ping
+           AUTH «hunter2»
+           HELLO 3 AUTH default «hunter2» SETNAME a
+           CONFIG SET requirepass «hunter2»
            ["server", "--password", "«x»", "--port"]"#,
     ),
     (
@@ -69,6 +74,13 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            X-Api-Key: «k-123456»
            password: «plain»
            <user>ann</user><password>«a b»</password>
+           [(b'authorization', b'«Basic YW5u»'), ('x-api-key', '«k»'), ('accept', '*/*')]
+           {"name":"DB_PASSWORD","value":"«x»"}
+           rejected eyJhbGciOiJIUzI1NiJ9.eyJ«zdWIiOiIxIn0.c2lnbmF0dXJl» at 7
+           using sk-proj-«0123456789abcdefghij» and ghp_«0123456789abcdefghij»
+           https://hooks.slack.com/services/«T0000/B0000/abcdefghijkl»?a=1
+           https://api.telegram.org/bot«123456:abcdefghijklmnop»/getMe
+           bad -----BEGIN RSA PRIVATE KEY-----«\nMIIE\n»-----END RSA PRIVATE KEY----- in a.pem
            {"password": "«cut off»"#,
     ),
     (
@@ -102,7 +114,15 @@ const HARMLESS_TEXTS: &str = r#"/list?page_token=abc123&nextToken=abc123&key=use
     token = get_token(user1); connect(password=password); log("token=" + token)
     psql --no-password shop --password-file /run/a
     {"has_password": true, "token": null, "secret": {"name": "db"}, "input_tokens": "17"}
-    PWD=/home/ann"#;
+    authorization: permission denied for bob
+    cookie: named cookie not present
+    password: must be at least 8 characters
+    AUTH cache
+    task-proj-0123456789abcdefghij
+    mysql -u ann -p shop; curl -u ann https://a.example
+    /list?after=eyJpZCI6MTIzNDU2Nzg5MCwidCI6MX0 in pod spandrel-rollout-1a2b3c4d-x7k2p
+    SELECT 1 FROM t WHERE kind IN ('token', 'card')
+    PWD=/srv/shop"#;
 
 fn remove(rules: &str, request: &[u8]) -> Option<Edited> {
     RuleEngine::new(RulesFile::parse(rules).unwrap()).remove_credentials(
@@ -165,6 +185,17 @@ fn credentials_in_texts_are_replaced_and_counted_by_their_rule() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn exempting_every_key_is_warned_of() {
+    let warnings = RulesFile::parse("- {key: '*', do: keep}")
+        .unwrap()
+        .warnings();
+    assert!(
+        warnings[0].contains("credentials are stored"),
+        "{warnings:?}"
+    );
 }
 
 #[test]

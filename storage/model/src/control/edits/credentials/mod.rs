@@ -5,12 +5,13 @@
 //! A message that is malformed or nested too deeply stays as it is: the scan rejects its spans.
 //!
 //! `candidates` finds suspicious words in the raw bytes, and this file walks only the messages that have a candidate.
-//! `names` judges keys, and `text` and `sql` find credentials within values.
+//! `names` judges keys, and `text`, `sql` and `shapes` find credentials within values.
 
 mod candidates;
 #[cfg(test)]
 mod credentials_test;
 mod names;
+mod shapes;
 mod sql;
 mod text;
 

@@ -83,6 +83,7 @@ const BEFORE_HARMLESS_TOKEN: &[&str] = &[
     "input",
     "output",
     "max",
+    "total",
     "stop",
     "eos",
 ];

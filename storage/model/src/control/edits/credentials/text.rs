@@ -20,7 +20,7 @@ pub(super) struct Found {
     pub(super) rule: ChangeReason,
 }
 
-/// The search in one text. A `rest` in its methods is always an end of `text`. `sql.rs` has the methods for SQL.
+/// The search in one text. A `rest` in its methods is always an end of `text`. `sql.rs` and `shapes.rs` have further methods.
 pub(super) struct Search<'t> {
     pub(super) text: &'t [u8],
     pub(super) is_sql: bool,
@@ -30,6 +30,9 @@ pub(super) struct Search<'t> {
     addresses_end: usize,
     /// The offset up to which lists of columns and their rows have been read.
     pub(super) lists_end: usize,
+    /// The offsets up to which tokens of a known shape, and commands, have been read.
+    pub(super) shapes_end: usize,
+    pub(super) commands_end: usize,
     pub(super) found: Vec<Found>,
 }
 
@@ -53,9 +56,14 @@ pub(super) fn credentials_in(text: &[u8], candidates: impl Iterator<Item = usize
         names_end: 0,
         addresses_end: 0,
         lists_end: 0,
+        shapes_end: 0,
+        commands_end: 0,
         found: Vec::new(),
     };
     for offset in candidates {
+        if offset >= search.shapes_end {
+            search.shape(offset);
+        }
         if text.get(offset) == Some(&b'@') {
             search.address(offset);
         } else if offset >= search.names_end {
@@ -111,6 +119,14 @@ impl<'t> Search<'t> {
         if name.eq_ignore_ascii_case(b"identified") {
             return self.identified(rest);
         }
+        if name == b"AUTH" && (start == 0 || self.text.starts_with(b"HELLO ")) {
+            return self.redis_password(rest.strip_prefix(b" ")?);
+        }
+        if name == b"requirepass"
+            && let Some(value) = rest.strip_prefix(b" ")
+        {
+            return self.redis_password(value);
+        }
         if name.starts_with(b"-") {
             return is_secret_option(name).then(|| self.argument(name, rest))?;
         }
@@ -129,6 +145,24 @@ impl<'t> Search<'t> {
             None if is_pair => self.parameter(name, &rest[1..], Until::Pair),
             None => None,
         }
+    }
+
+    /// Reads `password` or `user password`. Plain words stay, because spans are named `AUTH cache` too.
+    fn redis_password(&mut self, words: &'t [u8]) -> Option<()> {
+        let second = words[first_word(words, Until::Space).len()..].strip_prefix(b" ");
+        let value = second
+            .filter(|second| looks_random(second))
+            .unwrap_or(words);
+        looks_random(value)
+            .then(|| self.word(b"", value, Until::Space, ChangeReason::SecretArgument))
+    }
+
+    /// Takes the value of `('name', 'x')` or of `"name", "value": "x"`, as programs print headers and variables.
+    fn listed_value(&mut self, before: &[u8], rest: &'t [u8]) -> Option<()> {
+        let next = rest.strip_prefix(b",")?.trim_ascii_start();
+        let is_tuple = !self.is_sql && (before.ends_with(b"('") || before.ends_with(b"(b'"));
+        let value = after_any(next, &["\"value\":", "'value':"]).or(is_tuple.then_some(next))?;
+        self.literals(b"", value.trim_ascii_start(), ChangeReason::SecretAttribute)
     }
 
     fn parameter(&mut self, name: &[u8], value: &'t [u8], until: Until) -> Option<()> {
@@ -170,7 +204,8 @@ impl<'t> Search<'t> {
         }
         let operator = rest.trim_ascii_start();
         let Some(after_operator) = after_any(operator, &OPERATORS) else {
-            return self.without_operator(place, secret, operator);
+            let listed = self.listed_value(before, operator);
+            return listed.or_else(|| self.without_operator(place, secret, operator));
         };
         let value = after_operator.trim_ascii_start();
         let is_colon = operator.starts_with(b":");
@@ -191,6 +226,11 @@ impl<'t> Search<'t> {
             return None;
         }
         if self.literals(name, value, rule).is_some() {
+            return Some(());
+        }
+        // Go prints headers as `map[Name:[x]]`.
+        if let (true, [b'[', list @ ..]) = (is_tight && is_colon, value) {
+            self.take(name, list, run(list, |byte| !b"]\n".contains(&byte)), rule);
             return Some(());
         }
         let word = first_word(value, Until::Pair);
@@ -223,6 +263,11 @@ impl<'t> Search<'t> {
         let starts_line = matches!(before.iter().rev().nth(indentation), None | Some(b'\n'));
         let is_same_line = !after_operator[..after_operator.len() - value.len()].contains(&b'\n');
         let has_pairs = word.contains(&b'=');
+        // A header or a setting is one word, or a scheme and a credential. A sentence has more.
+        let line = ahead(value)[..line_len(ahead(value))].trim_ascii_end();
+        let is_sentence =
+            line.iter().filter(|byte| **byte == b' ').count() > 1 && !line.contains(&b'=');
+        let is_whole_line = starts_line && !is_sentence;
         let schemes = [
             "bearer ",
             "basic ",
@@ -234,11 +279,11 @@ impl<'t> Search<'t> {
         match (secret, after_any(value, &schemes)) {
             _ if !is_same_line => {}
             (Secret::Authorization, Some(value)) => self.word(name, value, Until::Pair, rule),
-            (Secret::Authorization | Secret::Cookie, _) if starts_line || has_pairs => {
+            (Secret::Authorization | Secret::Cookie, _) if is_whole_line || has_pairs => {
                 self.take(name, value, line_len(value), rule);
             }
             // A sentence goes on with plain words: `invalid token: expired`.
-            _ if looks_random(value) || starts_line && is_colon && secret == Secret::Password => {
+            _ if looks_random(value) || is_whole_line && is_colon && secret == Secret::Password => {
                 self.word(name, value, Until::Pair, rule);
             }
             _ => {}
