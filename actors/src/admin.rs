@@ -227,8 +227,12 @@ impl Admin for AdminPort {
         })
     }
 
-    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken> {
-        Box::pin(async move { self.member.create_join_token(&self.shared.env).await })
+    fn create_join_token<'a>(&'a self, author: &'a Author) -> PortFuture<'a, NewJoinToken> {
+        Box::pin(self.changes.create_join_token(author))
+    }
+
+    fn replace_link_secret<'a>(&'a self, author: &'a Author) -> PortFuture<'a, ()> {
+        Box::pin(self.changes.replace_link_secret(author))
     }
 
     fn resume_expiry<'a>(&'a self, author: &'a Author, accepts_loss: bool) -> PortFuture<'a, ()> {

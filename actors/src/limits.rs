@@ -44,8 +44,6 @@ pub const START_ID_MS: u64 = 60_000;
 pub const MAX_PEER_CALLS: usize = 256;
 /// Longest reason of a refusal between nodes, in bytes.
 pub const MAX_REASON_BYTES: usize = 1_024;
-/// Longest join token in bytes; generated ones have 78.
-pub const MAX_TOKEN_BYTES: usize = 256;
 /// Longest program version in bytes.
 pub const MAX_VERSION_BYTES: usize = 64;
 /// Seconds for which a join token is valid: a day's work on a cluster.
@@ -57,6 +55,12 @@ pub const JOIN_CALL_MS: u64 = 7_000;
 pub const JOIN_DEADLINE_MS: u64 = 30_000;
 /// Milliseconds between two rounds over the addresses.
 pub const JOIN_PAUSE_MS: u64 = 500;
+/// Milliseconds for which a node asks again if its keys are refused: a member may not know a new join token yet.
+pub const JOIN_KEY_GRACE_MS: u64 = 2_000;
+/// Milliseconds that a member has to apply a change of the link secret: longer than an election.
+pub const ROTATION_WAIT_MS: u64 = 4_000;
+/// Milliseconds after which the leader ends a replacement of the link secret: longer than the command takes.
+pub const ROTATION_RETRY_MS: u64 = 10_000;
 /// Deadline in milliseconds for asking a member whether a used directory belongs to its cluster; without a response the
 /// node starts.
 pub const REJOIN_CALL_MS: u64 = 2_000;

@@ -62,8 +62,6 @@ pub struct NodeOptions {
     pub require_tenant: bool,
     /// How a node with a new directory starts.
     pub start: NodeStart,
-    /// Whether nodes that join through this one need a token.
-    pub require_join_token: bool,
     /// A secret that all nodes share. It serves as a join token that never expires, both to join and to let others join.
     pub join_secret: Option<JoinSecret>,
     /// The first settings of a new cluster; ignored by joining nodes and with a used directory.
@@ -364,12 +362,12 @@ impl Node {
                 member: self.member.clone(),
             },
             cold: self.cold(),
+            query: self.query(),
             names: crate::erasure::NameFinder {
                 shared: Arc::clone(&self.shared),
                 query: self.query(),
                 counts: Arc::clone(&self.counts),
             },
-            query: self.query(),
             recovery_window_seconds: self.options.recovery_window_seconds,
         })
     }

@@ -173,6 +173,7 @@ pub(crate) async fn start_actors(
         env: shared.env.clone(),
         member: member.clone(),
     };
+    shared.spawn_job("link secret", changes.clone().settle_link_secret());
     let eraser = Eraser {
         shared: Arc::clone(&shared),
         changes: changes.clone(),

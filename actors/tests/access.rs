@@ -1,13 +1,15 @@
 //! Tokens, access, and the record of changes, over several nodes.
 
+mod joins;
+
 use std::time::Duration;
 
 use spandrel_actors::Node;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::{
-    AccessMode, Author, Caller, MalformedToken, NewTokenRequest, Permit, Right, Role,
-    SamplersChange,
+    AccessMode, AccessSetting, Author, Caller, MalformedToken, NewTokenRequest, Permit, Right,
+    Role, SamplersChange,
 };
 
 use crate::support::members::{Cluster, stop_all};
@@ -18,7 +20,7 @@ const LOCAL_TOKEN: &str = "spandrel-admin-local";
 fn caller(token: Option<&str>) -> Caller<'_> {
     Caller {
         address: [10, 0, 0, 9].into(),
-        is_local: false,
+        source: Default::default(),
         token,
         malformed: None,
         tenant: None,
@@ -49,6 +51,7 @@ fn author() -> Author {
 }
 
 async fn set_access(node: &Node, mode: AccessMode) {
+    let mode = AccessSetting::from(mode);
     node.admin().set(&author(), &mode).await.unwrap();
 }
 
@@ -107,11 +110,42 @@ async fn a_token_is_valid_on_all_nodes_until_it_is_revoked() {
         ("open", "remote"),
         ("remote", "open"),
         ("", "ingest, tenant default"),
-        ("open", "remote"),
+        ("open-ingest", "remote"),
+        ("", "joined"),
+        ("", "joined"),
     ];
     assert_eq!(changes.collect::<Vec<_>>(), expected);
-    assert!(audit.iter().all(|change| change.by == "ci"));
+    assert!(audit[..5].iter().all(|change| change.by == "ci"));
     stop_all([first, second, third]).await;
+}
+
+/// A copy of the cookie stayed valid for 12 hours.
+#[tokio::test(start_paused = true)]
+async fn a_logout_ends_its_session_on_all_nodes_and_no_other_session() {
+    let cluster = Cluster::new();
+    let (first, second) = (cluster.found().await, cluster.join(2).await);
+    let access = first.access(LOCAL_TOKEN);
+    let reader = NewTokenRequest {
+        role: Role::Read,
+        ..request(None)
+    };
+    let token = access.create_token(&author(), reader).await.unwrap();
+    let ended = access.log_in(&token.secret).unwrap();
+    pass(1).await;
+    let other = access.log_in(&token.secret).unwrap();
+    let reads = async |session: &str| {
+        let access = second.access(LOCAL_TOKEN);
+        access
+            .authorize(Right::Read, caller(Some(session)))
+            .await
+            .is_ok()
+    };
+    assert!(reads(&ended).await);
+    access.log_out(&ended).await.unwrap();
+    access.log_out("no session").await.unwrap();
+    pass(1).await;
+    assert!(!reads(&ended).await && reads(&other).await);
+    stop_all([first, second]).await;
 }
 
 /// Availability comes first: a node without contact goes on with the tokens that it knows, and says of others that it

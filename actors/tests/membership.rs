@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_actors::Node;
-use spandrel_actors::membership::{JoinSecret, NodeStart};
+use spandrel_actors::membership::NodeStart;
 use spandrel_model::cluster::{NodeUse, NodeView};
 use spandrel_model::ids::NodeId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
@@ -185,77 +185,6 @@ async fn nodes_that_do_not_fit_the_cluster_are_refused() {
     let refused = cluster.try_start(2, join_at(&[9])).await.err().unwrap();
     assert!(refused.reason.contains("node-9:7200"), "{refused}");
     first.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_with_the_join_secret_waits_for_a_member_and_needs_no_token() {
-    let cluster = Cluster::new();
-    let start = |number, start, secret: Option<&str>| {
-        let mut options = cluster.options(number, start);
-        options.join_secret = secret.map(JoinSecret::from_text);
-        Node::start(options, cluster.environment(number))
-    };
-    let founds_late = async {
-        tokio::time::sleep(Duration::from_secs(120)).await;
-        start(1, NodeStart::Found, Some("shared")).await
-    };
-    let (first, second) = tokio::join!(founds_late, start(2, join_at(&[1]), Some("shared")));
-    let (first, second) = (first.unwrap(), second.unwrap());
-    for (secret, reason) in [(None, "is required"), (Some("other"), "--join-secret-file")] {
-        let refused = start(3, join_at(&[1]), secret).await.err().unwrap();
-        assert!(refused.reason.contains(reason), "{refused}");
-    }
-    let token = first.admin().create_join_token().await.unwrap();
-    let with_token = NodeStart::Join {
-        addresses: vec![address(1)],
-        token: Some(JoinSecret::from_text(&token.token)),
-        expected_shards: None,
-    };
-    let third = start(3, with_token, Some("other")).await.unwrap();
-    stop_all([first, second, third]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_new_nodes_need_a_join_token() {
-    let cluster = Cluster {
-        require_join_token: true,
-        ..Cluster::new()
-    };
-    let first = cluster.found().await;
-    let refused = cluster.try_start(2, join_at(&[1])).await.err().unwrap();
-    assert!(
-        refused.reason.contains("spandrel token create --join"),
-        "{refused}"
-    );
-    let with = |token: &str| NodeStart::Join {
-        addresses: vec![address(1)],
-        token: Some(JoinSecret::from_text(token)),
-        expected_shards: None,
-    };
-    let refused = cluster
-        .try_start(2, with("spandrel-join-00"))
-        .await
-        .err()
-        .unwrap();
-    assert!(
-        refused.reason.contains("not known or has expired"),
-        "{refused}"
-    );
-    assert!(!refused.reason.contains("spandrel-join-00"), "{refused}");
-    let token = first.admin().create_join_token().await.unwrap();
-    let second = cluster.try_start(2, with(&token.token)).await.unwrap();
-    // a member needs no token to return, not even by joining
-    second.stop().await;
-    let second = cluster.try_start(2, join_at(&[1])).await.unwrap();
-    // and the token expires after a day
-    cluster.clock.leap(25 * crate::support::HOUR, &first).await;
-    let refused = cluster
-        .try_start(3, with(&token.token))
-        .await
-        .err()
-        .unwrap();
-    assert!(refused.reason.contains("expired"), "{refused}");
-    stop_all([first, second]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -236,6 +236,7 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
     limit("unlimited").await;
     assert_eq!(kept().await, some);
     let audit = &node.node.cluster().tenancy.audit;
-    assert!(audit.iter().all(|note| note.by == "loopback"), "{audit:?}");
+    let mut changes = audit.iter().filter(|note| note.after != "joined");
+    assert!(changes.all(|note| note.by == "loopback"), "{audit:?}");
     stop_all(others.into_iter().chain([node.node])).await;
 }

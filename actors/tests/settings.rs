@@ -136,7 +136,8 @@ async fn a_new_setting_is_stored_compared_and_recorded() {
     let nodes = cluster.three().await;
     let admin = nodes[0].admin();
     let stale = Update::new(&*admin.settings(), &Volume(3)).unwrap();
-    assert_eq!(apply::<Volume>(&nodes[1], "7").await.unwrap().version, 1);
+    // The link secret was the first change.
+    assert_eq!(apply::<Volume>(&nodes[1], "7").await.unwrap().version, 2);
     let refused = admin.store(&Author::default(), stale).await.unwrap_err();
     assert_eq!(
         (refused.class, refused.code),

@@ -14,7 +14,7 @@ use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Kind, StoredSettings};
-use spandrel_model::tenancy::{AccessMode, Author, NewTokenRequest, Role};
+use spandrel_model::tenancy::{AccessMode, AccessSetting, Author, NewTokenRequest, Role};
 use spandrel_raft::StoreClaim;
 use spandrel_runtime::{Env, MemoryStore, StartPhase};
 use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
@@ -113,7 +113,11 @@ async fn a_new_cluster_has_the_settings_and_traces_and_the_old_one_keeps_its_blo
     let token = access.create_token(&author, request).await.unwrap();
     let rules = "- {key: user.email, do: keyed_hash}";
     apply::<RulesFile>(&old.node, rules).await.unwrap();
-    let mode = old.node.admin().set(&author, &AccessMode::Always).await;
+    let mode = old
+        .node
+        .admin()
+        .set(&author, &AccessSetting::from(AccessMode::Always))
+        .await;
     mode.unwrap();
     keep(&[&old], &shop(), 4).await;
     let (before, saved) = (old.node.cluster(), objects(&store, names::SETTINGS));

@@ -19,7 +19,7 @@ use crate::operations::Backend;
 use crate::otlp::{CorsOrigin, Exports};
 use crate::server::access::{Guard, Routes};
 use crate::server::connection::{Service, accept, fixed_places};
-use crate::server::cross_site::refuse_cross_site;
+use crate::server::cross_site::{mark_foreign_names, refuse_cross_site};
 use crate::server::ports::Ports;
 use crate::server::public_path::{InvalidPath, PublicPath};
 use crate::server::tls::ServerTls;
@@ -102,7 +102,8 @@ pub fn serve(
         };
         let ports = Arc::new(ports);
         let http = queries(&ports, addresses, options.http_path.clone()).await?;
-        let http = refuse_cross_site(http, http_address, options.http_names);
+        let http = mark_foreign_names(http, &options.http_names);
+        let http = refuse_cross_site(http, http_address, options.http_names.clone());
         let http = native::observed(http);
         let http = match options.http_path {
             Some(path) => path.serve_below(http),
@@ -114,6 +115,7 @@ pub fn serve(
             max_request_bytes: options.max_request_bytes,
         };
         let otlp = exporters(&ports, exports, options.cors_origins).await?;
+        let otlp = mark_foreign_names(otlp, &options.http_names);
 
         let (stop, stopped) = watch::channel(());
         let accept = |name, listener, router, clients| {

@@ -109,6 +109,7 @@ class Node(Client):
         super().__init__(self.http, keep_alive)
         self.program = os.path.abspath(program) if os.sep in program else program
         self.data, self.env = data, env or {}
+        self.member = join
         self.words = ["node", *(["join", join.link] if join else ["start"]), f"--data-dir={data or 'data'}", *map(str, flags)]
         self.words += [f"--{name}-addr={address}" for name, address in zip(LISTENERS, addresses, strict=True)]
 
@@ -130,12 +131,16 @@ class Node(Client):
             if isinstance(error, Exception):
                 print(self.end_of_log(), file=sys.stderr)
 
+    def user_home(self) -> str:
+        """The nodes of a cluster share a home directory, so that they join without a token."""
+        return self.member.user_home() if self.member else self.home
+
     def end_of_log(self) -> str:
         return f"--- log of the node at {self.http}\n{self.log.read_text(errors='replace')[-2_000:]}"
 
     def start(self) -> None:
         """Starts the node, also after `stop` or `kill`, and waits until it is ready."""
-        env, cwd = {**os.environ, **self.env, "HOME": self.home}, None if self.data else self.home
+        env, cwd = {**os.environ, **self.env, "HOME": self.user_home()}, None if self.data else self.home
         began = time.monotonic()
         with self.log.open("ab") as log:
             self.process = subprocess.Popen([self.program, *self.words], stdout=log, stderr=log, env=env, cwd=cwd)
@@ -165,7 +170,7 @@ class Node(Client):
 
     def run(self, *words: object, env: dict[str, str] | None = None) -> str:
         """The output of a command, which must succeed."""
-        env = {**os.environ, **(env or {}), "HOME": self.home}
+        env = {**os.environ, **(env or {}), "HOME": self.user_home()}
         done = subprocess.run(self.command(*words), capture_output=True, check=False, text=True, env=env)
         if done.returncode != 0:
             raise SystemExit(f"{' '.join(done.args)} ended with {done.returncode}\n{done.stderr}")

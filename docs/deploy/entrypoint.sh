@@ -14,6 +14,7 @@
 # SPANDREL_PEERS_HTTP  their HTTP addresses, http://host:port: where it is asked whether a peer runs
 # SPANDREL_JOIN_SECRET_FILE or SPANDREL_JOIN_TOKEN  the credential of a node that joins
 # SPANDREL_ORDINAL     this node's ordinal; default: what follows the last `-` of the host name
+# SPANDREL_FIRST_RETENTION  the retention with which a cluster is founded; unlike SPANDREL_RETENTION it stops no later start
 # SPANDREL_TAKE_OVER_STORE  a cold store from which a cluster is founded, by `--from-cold URL --take-over`
 # SPANDREL_DATA_DIR    as the program reads it; every other SPANDREL_* setting and all arguments go to the program
 # SPANDREL_BINARY      the program, `spandrel`
@@ -69,6 +70,7 @@ may_found() {
 
 # Only the founder gets the flags of the store: the program refuses them on the directory of a node that has joined.
 found_cluster() {
+    [ -z "${SPANDREL_FIRST_RETENTION:-}" ] || export SPANDREL_RETENTION="$SPANDREL_FIRST_RETENTION"
     [ -z "${SPANDREL_TAKE_OVER_STORE:-}" ] || set -- --from-cold "$SPANDREL_TAKE_OVER_STORE" --take-over "$@"
     exec "$binary" node start "$@"
 }

@@ -5,16 +5,20 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rand::Rng;
 use spandrel_link::{
-    Hub, HubOptions, Link, LinkFactory, LinkIdentity, LinkStartError, NodeIdentity, PeerHandler,
+    Credential, Hub, HubOptions, Key, Keys, Link, LinkFactory, LinkIdentity, LinkStartError,
+    NodeIdentity, PeerHandler,
 };
 
 use crate::config::NodeStartOptions;
 use crate::link_streams::listen;
+use crate::local_token;
 
 /// Creates links from the settings of a node.
 pub struct HubLinks {
     /// The settings of the node.
     pub options: NodeStartOptions,
+    /// The node's local token.
+    pub local_token: String,
     /// Stops the process if an actor of the Hub has panicked.
     pub halt: Arc<dyn Fn(&str) + Send + Sync>,
 }
@@ -24,6 +28,7 @@ impl LinkFactory for HubLinks {
     async fn start(
         &self,
         identity: LinkIdentity,
+        keys: Arc<dyn Keys>,
         handler: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError> {
         let streams = listen(&self.options)
@@ -39,6 +44,11 @@ impl LinkFactory for HubLinks {
             boot: identity.boot,
             advertised: self.options.advertise_addr.to_string(),
             streams: Arc::new(streams),
+            keys: Arc::new(WithLocalTokens {
+                keys,
+                own: Key::of_text(Credential::LocalToken, &self.local_token),
+                is_joining: identity.node.is_none(),
+            }),
             seed: seed(),
             halt: Arc::clone(&self.halt),
         };
@@ -48,6 +58,30 @@ impl LinkFactory for HubLinks {
                 reason: error.to_string(),
             })?;
         Ok(Arc::new(hub))
+    }
+}
+
+/// Lets a Unix user join their own nodes on one machine without typing a token.
+struct WithLocalTokens {
+    keys: Arc<dyn Keys>,
+    own: Key,
+    is_joining: bool,
+}
+
+impl Keys for WithLocalTokens {
+    fn offered(&self, address: &str) -> Vec<Key> {
+        let mut keys = self.keys.offered(address);
+        if self.is_joining {
+            let token = local_token::of_member(address);
+            keys.extend(token.map(|token| Key::of_text(Credential::LocalToken, &token)));
+        }
+        keys
+    }
+
+    fn accepted(&self) -> Vec<Key> {
+        let mut keys = self.keys.accepted();
+        keys.push(self.own);
+        keys
     }
 }
 

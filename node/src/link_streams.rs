@@ -62,21 +62,16 @@ pub(crate) fn configured_tls(options: &NodeStartOptions) -> anyhow::Result<Optio
     tls.context("TLS between nodes (--link-tls-dir)")
 }
 
-/// Listens on the link address, with TLS if a directory is configured. Warns if links without TLS are reachable from a
-/// network.
+/// Listens on the link address.
 ///
 /// # Errors
 /// The address is in use, or the files are invalid. The message names the flag to change.
 pub async fn listen(options: &NodeStartOptions) -> anyhow::Result<TcpStreams> {
     let addr = options.link_addr;
-    let tls = configured_tls(options)?;
-    if tls.is_none() && !addr.ip().is_loopback() {
-        tracing::warn!(
-            %addr,
-            flag = "--link-addr",
-            "nodes are not authenticated and spans cross the network in the clear: use --link-tls-dir, or a trusted network only"
-        );
-    }
+    let tls = match configured_tls(options)? {
+        Some(tls) => tls,
+        None => LinkTls::without_authority()?,
+    };
     if options.advertise_addr.is_unspecified() {
         tracing::warn!(
             advertised = %options.advertise_addr,

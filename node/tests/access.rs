@@ -2,6 +2,8 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -128,6 +130,7 @@ pub(crate) fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
 }
 
 const NO_TOKEN: &str = "user-agent: test";
+const KEEP_ALL: &str = "\"samplingRate\":1.0";
 
 /// With `remote`, everybody behind a proxy or a sidecar on the node's machine was an administrator.
 #[test]
@@ -189,6 +192,100 @@ fn the_owner_of_a_node_needs_no_token_and_no_other_node_gets_it() {
     );
 }
 
+/// `node start` or `node join` as a user types it, on free ports.
+fn node_command(home: &Path, line: &str) -> Command {
+    let mut command = Command::new(PROGRAM);
+    command
+        .arg("node")
+        .args(line.split(' '))
+        .env("HOME", home)
+        .current_dir(home);
+    for flag in [
+        "--http-addr",
+        "--link-addr",
+        "--otlp-grpc-addr",
+        "--otlp-http-addr",
+    ] {
+        command.args([flag, &free_addr()]);
+    }
+    command
+}
+
+/// Another user of the machine read traces, made an admin token, and joined a node of their own.
+#[test]
+fn by_default_other_users_of_the_machine_may_only_send_spans() {
+    let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (owner, other) = (homes[0].path(), homes[1].path());
+    let first = Node::start(owner, "first", &FOUNDS);
+    assert_eq!(ask(&first.http, "GET /v1/services", NO_TOKEN).0, 200);
+    // Only root can act as another user.
+    if owner.metadata().unwrap().uid() == 0 {
+        let ask_as_nobody = |addr: &str, request: &str| {
+            let script = r#"exec 3<>"/dev/tcp/$0" && printf "$1" >&3 && cat <&3"#;
+            let request = format!(
+                "{request} HTTP/1.0\r\nhost: {addr}\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n"
+            );
+            let mut bash = Command::new("bash");
+            bash.args(["-c", script, &addr.replace(':', "/"), &request]);
+            succeeds(bash.uid(65_534).current_dir("/")).0
+        };
+        for (request, role) in [
+            ("GET /v1/services", "read"),
+            ("GET /v1/admin/tokens", "admin"),
+        ] {
+            let answer = ask_as_nobody(&first.http, request);
+            let command = format!("`spandrel token create --role {role}`");
+            assert!(
+                answer.contains(" 401 ") && answer.contains(&command),
+                "{answer}"
+            );
+        }
+        assert!(ask_as_nobody(&first.http, "GET /ready").contains(" 200 "));
+        assert!(ask_as_nobody(&first.otlp[1], "POST /v1/traces").contains(" 200 "));
+    }
+
+    let refused = fails(&mut node_command(other, &format!("join {}", first.link)));
+    assert!(
+        refused.contains("spandrel token create --join"),
+        "{refused}"
+    );
+    let peers_http = format!("http://{}", first.http);
+    let peers = [
+        ("SPANDREL_PEERS", first.link.as_str()),
+        ("SPANDREL_PEERS_HTTP", &peers_http),
+    ];
+    let second = Node::start(owner, "second", &peers);
+    succeeds(&mut second.command(owner, "cluster replace-secret"));
+    let (audit, _) = succeeds(&mut first.command(owner, "audit"));
+    assert!(
+        audit.contains(&format!("local.token at {}  node", second.link)),
+        "{audit}"
+    );
+    assert!(audit.contains("link secret"), "{audit}");
+}
+
+/// A trial became production: its node was restarted with `--access always`, and served without tokens.
+#[test]
+fn a_new_flag_that_is_safer_than_the_setting_stops_the_start() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let start = |flags: &[&str]| Node::start_with(home, "data", &FOUNDS, flags);
+    let node = start(&["--retention", "14d"]);
+    succeeds(&mut node.command(home, "retention set 7d --i-accept-loss"));
+    drop(node);
+    let flags = "start --data-dir data --access always --retention 30d --keep-all";
+    let refused = fails(&mut node_command(home, flags));
+    for command in ["access set always", "retention set 30d", "policy apply"] {
+        assert!(refused.contains(command), "{refused}");
+    }
+    // An unchanged flag, a flag that is less safe, and the first start after an upgrade.
+    drop(start(&["--retention", "14d", "--access", "open"]));
+    std::fs::remove_file(home.join("data/flags.json")).unwrap();
+    let node = start(&["--access", "always"]);
+    let (access, _) = succeeds(&mut node.command(home, "access show"));
+    assert!(access.starts_with("access owner"), "{access}");
+}
+
 #[tokio::test]
 async fn commands_and_tokens_mean_what_they_say() {
     let home = tempfile::tempdir().unwrap();
@@ -233,19 +330,19 @@ async fn commands_and_tokens_mean_what_they_say() {
             NO_TOKEN,
         )
     };
-    assert_eq!(sampler("cart").0, 401);
+    assert!(sampler("cart").1.contains(KEEP_ALL));
     let (_, told) = succeeds(&mut command(
         "sampling allow --tenant shop --service cart --service tax,ads",
     ));
     assert!(told.contains("`tax,ads` counts as one service"), "{told}");
     assert!(sampler("cart").1.contains("\"samplingRate\":0.25"));
-    assert_eq!(sampler("tax").0, 401);
+    assert!(sampler("tax").1.contains(KEEP_ALL));
     let refused = fails(&mut command("sampling allow --service cart"));
     assert!(refused.contains("listed for tenant `shop`"), "{refused}");
     succeeds(&mut command(
         "sampling disallow --tenant shop --service cart",
     ));
-    assert_eq!(sampler("cart").0, 401);
+    assert!(sampler("cart").1.contains(KEEP_ALL));
 }
 
 /// These counted as no token, and the spans of `shop` became those of `default`.

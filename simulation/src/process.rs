@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::{Rng, RngExt};
-use spandrel_actors::membership::NodeStart;
+use spandrel_actors::membership::{JoinSecret, NodeStart};
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_link::NoLinks;
 use spandrel_model::ids::UnixNanos;
@@ -311,8 +311,7 @@ pub(crate) fn options_of(plan: &Plan) -> NodeOptions {
         bucket_nanos: plan.bucket_seconds * UnixNanos::PER_SECOND,
         require_tenant: false,
         start: NodeStart::Found,
-        require_join_token: false,
-        join_secret: None,
+        join_secret: Some(JoinSecret::from_text("simulated")),
         seed: ClusterSeed {
             cluster_id: random.next_u64().max(1),
             routing_key: random.next_u64(),

@@ -4,8 +4,11 @@
 //! Every call has a deadline, every message a size limit ([`MAX_LINK_MESSAGE_BYTES`]). Calls to one node in one class
 //! reach its [`PeerHandler`] in the order in which they were made. The links deliver no call twice, but a call without
 //! a response may have been delivered.
+//!
+//! Every connection is encrypted, and carries calls only after both sides have proved a common [`Key`].
 
 mod hub;
+mod keys;
 pub mod limits;
 mod link_factory;
 mod meters;
@@ -28,6 +31,7 @@ use tokio::time::Instant;
 
 pub use hub::peer_table::NodeIdentity;
 pub use hub::{Hub, HubError, HubOptions};
+pub use keys::{ChannelBinding, Credential, Key, Keys};
 pub use link_factory::{LinkFactory, LinkIdentity, LinkStartError};
 pub use no_link::{NoLink, NoLinks};
 pub use protocol::hello::{OTHER_PROTOCOL_ADVICE, PROTOCOL};
@@ -133,6 +137,9 @@ pub enum LinkError {
     /// The node at an address speaks this protocol instead of [`PROTOCOL`].
     #[error("it speaks protocol {0} and this node {PROTOCOL}: {OTHER_PROTOCOL_ADVICE}")]
     OtherProtocol(u16),
+    /// The node at an address accepts none of this node's keys.
+    #[error("it accepts none of this node's secrets")]
+    NoCommonKey,
     /// The message is over [`MAX_LINK_MESSAGE_BYTES`]; it was not sent.
     #[error("{bytes} bytes are over the limit of {MAX_LINK_MESSAGE_BYTES} for one message")]
     TooLarge {
@@ -208,8 +215,8 @@ pub trait Link: Send + Sync + 'static {
 pub enum Caller {
     /// A node of this cluster.
     Node(NodeId),
-    /// A node without an id: it may only ask to join.
-    Joining,
+    /// A node without an id, with the kind of key that it has proved: it may only ask to join.
+    Joining(Credential),
 }
 
 /// An incoming call. Dropping it responds that the node is stopping.

@@ -45,5 +45,11 @@ pub const LINK_END_MS: u64 = 1_000;
 pub const MAX_LINK_REMOVED: usize = 256;
 /// Longest advertised address in a handshake in bytes, as in the settings: a DNS name and a port.
 pub const MAX_LINK_ADDRESS_BYTES: usize = 260;
+/// Most keys that a handshake proves: two link secrets, a join token, the join secret and a local token.
+pub const MAX_LINK_PROOFS: usize = 5;
+/// Bytes that are read from a socket at once. rustls alone reads 4 KiB, which takes many system calls for a frame.
+pub const LINK_READ_BYTES: usize = 64 << 10;
+/// Bytes that are encrypted for one write to a socket: a usual frame of spans. Each further write wakes the receiver again.
+pub const LINK_WRITE_BYTES: usize = 256 << 10;
 /// Longest reason of a refusal in bytes: a sentence.
 pub const MAX_LINK_REASON_BYTES: usize = 512;

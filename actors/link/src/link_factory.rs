@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use spandrel_model::ids::NodeId;
 
-use crate::{Link, PeerHandler};
+use crate::{Keys, Link, PeerHandler};
 
 /// The node that opens links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,7 @@ pub trait LinkFactory: Send + Sync {
     async fn start(
         &self,
         identity: LinkIdentity,
+        keys: Arc<dyn Keys>,
         handler: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError>;
 }

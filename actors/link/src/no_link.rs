@@ -10,7 +10,7 @@ use spandrel_model::ids::NodeId;
 use tokio::sync::watch;
 
 use crate::link_factory::{LinkFactory, LinkIdentity, LinkStartError};
-use crate::{Link, LinkClass, LinkError, PeerHandler, PeerService, Peers};
+use crate::{Keys, Link, LinkClass, LinkError, PeerHandler, PeerService, Peers};
 
 /// A link on which every call fails as unreachable.
 #[derive(Debug)]
@@ -74,6 +74,7 @@ impl LinkFactory for NoLinks {
     async fn start(
         &self,
         _: LinkIdentity,
+        _: Arc<dyn Keys>,
         _: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError> {
         Ok(Arc::new(NoLink::default()))

@@ -15,13 +15,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Hub, HubOptions, IncomingCall, Link, LinkClass, LinkError, NodeIdentity, PeerHandler,
-    PeerService, Reachability,
+    Credential, Hub, HubOptions, IncomingCall, Key, Keys, Link, LinkClass, LinkError, NodeIdentity,
+    PeerHandler, PeerService, Reachability,
 };
 pub use crate::protocol::codec_oracle::check_any;
 use crate::transport::streams::{Incoming, LinkStream, Streams};
 
 pub const CLUSTER: u64 = 0xC1;
+pub const LINK_SECRET: Key = Key {
+    credential: Credential::LinkSecret,
+    bytes: [7; 32],
+};
 /// Bytes that a stream buffers in each direction, as a kernel would.
 const STREAM_BYTES: usize = 64 << 10;
 /// Longest wait for a condition.
@@ -146,8 +150,22 @@ fn link_stream(stream: DuplexStream, peer: &str) -> LinkStream {
     LinkStream {
         reader: Box::new(reader),
         writer: Box::new(writer),
+        binding: [0; 32],
         certificate: None,
         peer: peer.to_owned(),
+    }
+}
+
+/// Offers and accepts the same keys.
+pub struct FixedKeys(pub Vec<Key>);
+
+impl Keys for FixedKeys {
+    fn offered(&self, _: &str) -> Vec<Key> {
+        self.0.clone()
+    }
+
+    fn accepted(&self) -> Vec<Key> {
+        self.0.clone()
     }
 }
 
@@ -190,6 +208,7 @@ pub fn options(
         boot,
         advertised: address.to_owned(),
         streams,
+        keys: Arc::new(FixedKeys(vec![LINK_SECRET])),
         seed,
         halt: Arc::new(|reason| panic!("halted: {reason}")),
     }

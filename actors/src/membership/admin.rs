@@ -3,17 +3,15 @@
 use spandrel_cluster::copies::count_held_only_by;
 use spandrel_cluster::{release_shards, waiting_shards};
 use spandrel_model::amount::counted;
-use spandrel_model::cluster::{ClusterView, NewJoinToken};
+use spandrel_model::cluster::ClusterView;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
-use spandrel_raft::state::{JoinToken, NodeState};
+use spandrel_model::ids::{Bucket, NodeId};
+use spandrel_raft::state::NodeState;
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
-use spandrel_runtime::Env;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
 use super::view::{LocalView, cluster_view, versions};
-use super::{Contact, JoinSecret, Member};
-use crate::limits::JOIN_TOKEN_SECONDS;
+use super::{Contact, Member};
 
 fn unavailable(error: ProposeError) -> PortError {
     PortError::unavailable("settings", error.to_string(), PRESSURE_RETRY_MS)
@@ -160,32 +158,6 @@ impl Member {
                 Err(refused("node_in_use", message))
             }
             Err(ProposeError::Conflict(Conflict::UnknownNode { .. })) => Err(unknown(node)),
-            Err(error) => Err(unavailable(error)),
-        }
-    }
-
-    pub(crate) async fn create_join_token(&self, env: &Env) -> Result<NewJoinToken, PortError> {
-        let secret = JoinSecret::from_random((env.secret)());
-        let now = env.now();
-        let expires = now.plus(JOIN_TOKEN_SECONDS * UnixNanos::PER_SECOND);
-        let token = JoinToken {
-            hash: secret.hash(),
-            expires,
-        };
-        let command = Command::AddJoinToken {
-            token,
-            now: env.expiry_time(),
-        };
-        match self.settings.propose(command).await {
-            Ok(_) => Ok(NewJoinToken {
-                token: secret.reveal().to_owned(),
-                expires,
-            }),
-            Err(ProposeError::Conflict(conflict)) => Err(PortError::new(
-                ErrorClass::Invalid,
-                "too_many_join_tokens",
-                conflict.to_string(),
-            )),
             Err(error) => Err(unavailable(error)),
         }
     }

@@ -3,24 +3,30 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use spandrel_link::{Caller, IncomingCall, PeerHandler};
+use spandrel_link::{Caller, Credential, IncomingCall, PeerHandler};
+use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::NodeId;
-use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier};
-use spandrel_raft::{Applied, ClusterState, Command, ProposeError};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier, Difference};
+use spandrel_model::tenancy::Author;
+use spandrel_raft::state::tenancy::Action;
+use spandrel_raft::{ClusterState, ProposeError};
 use spandrel_runtime::Env;
 use spandrel_runtime::wire::refusal::Reason;
 use tokio::sync::Semaphore;
 
 use super::Member;
+use super::keyring::link_secret;
 use super::message::{Answer, Description, Join, Joined, Refused, Request};
-use super::token::{JoinSecret, is_valid_token};
+use super::token::valid_tokens;
 use crate::limits::{MAX_PEER_CALLS, RUNNING_CALL_MS};
-use crate::node::NodeOptions;
+use crate::tenants::Changes;
 
-/// Describes this program.
-pub(crate) fn describe() -> Description {
-    Description {
-        program_version: env!("CARGO_PKG_VERSION").to_owned(),
+impl Member {
+    pub(super) fn describe(&self) -> Description {
+        Description {
+            program_version: env!("CARGO_PKG_VERSION").to_owned(),
+            applied_index: self.settings.state().applied_index,
+        }
     }
 }
 
@@ -35,19 +41,12 @@ pub(crate) struct MembershipHandler {
 struct Admission {
     env: Env,
     member: Member,
-    token_required: bool,
-    secret: Option<JoinSecret>,
 }
 
 impl MembershipHandler {
-    pub(crate) fn new(env: Env, member: Member, options: &NodeOptions) -> Self {
+    pub(crate) fn new(env: Env, member: Member) -> Self {
         Self {
-            admission: Admission {
-                env,
-                member,
-                token_required: options.require_join_token || options.join_secret.is_some(),
-                secret: options.join_secret.clone(),
-            },
+            admission: Admission { env, member },
             permits: Arc::new(Semaphore::new(MAX_PEER_CALLS)),
         }
     }
@@ -79,14 +78,16 @@ impl Admission {
     async fn answer(&self, from: Caller, request: Bytes) -> Answer {
         match Request::decode(request) {
             Err(error) => Answer::Refused(refused(Reason::Invalid, error)),
-            Ok(Request::Describe) => Answer::Described(describe()),
+            Ok(Request::Describe) => Answer::Described(self.member.describe()),
             Ok(Request::Return { cluster_id, .. })
                 if cluster_id != self.member.settings.cluster_id() =>
             {
-                Answer::Described(describe())
+                Answer::Described(self.member.describe())
             }
             Ok(Request::Return { log_end, node, .. }) => self.answer_return(node, log_end).await,
-            Ok(Request::JournalEnds(_) | Request::Locate(_)) if from == Caller::Joining => {
+            Ok(Request::JournalEnds(_) | Request::Locate(_))
+                if matches!(from, Caller::Joining(_)) =>
+            {
                 Answer::Refused(refused(Reason::Invalid, "only members may ask"))
             }
             Ok(Request::JournalEnds(ends)) => match self.member.records_after(ends).await {
@@ -94,15 +95,15 @@ impl Admission {
                 None => Answer::Refused(refused(Reason::Unavailable, "the journal is not open")),
             },
             Ok(Request::Locate(asker)) => self.member.answer_locate(asker).await,
-            Ok(Request::Join(join)) => match self.join(join).await {
+            Ok(Request::Join(join)) => match self.join(from, &join).await {
                 Ok(joined) => Answer::Joined(joined),
                 Err(refusal) => {
                     tracing::warn!(
-                        link = join_address(&refusal.1),
-                        reason = %refusal.0.message,
+                        link = join.addresses.link,
+                        reason = %refusal.message,
                         "refused a request to join"
                     );
-                    Answer::Refused(refusal.0)
+                    Answer::Refused(refusal)
                 }
             },
         }
@@ -118,7 +119,7 @@ impl Admission {
         }
         let known = state.applied_index;
         if known <= log_end {
-            return Answer::Described(describe());
+            return Answer::Described(self.member.describe());
         }
         let message = format!("its settings end at entry {log_end}, and entry {known} is in force");
         Answer::Refused(refused(Reason::Refused, message))
@@ -134,18 +135,11 @@ impl Admission {
         answer.await.is_some()
     }
 
-    async fn join(&self, join: Join) -> Result<Joined, (Refused, Join)> {
+    async fn join(&self, from: Caller, join: &Join) -> Result<Joined, Refused> {
         let state = self.member.settings.state();
-        let joined = match check_compatible(&join, &state) {
-            Err(refusal) => Err(refusal),
-            Ok(()) => self.admit(&join, &state).await,
-        };
-        joined.map_err(|refusal| (refusal, join))
-    }
-
-    async fn admit(&self, join: &Join, state: &ClusterState) -> Result<Joined, Refused> {
-        // A directory that already belongs to a member needs neither a token nor the leader.
-        if let Some(joined) = joined(join, state) {
+        check_compatible(join, &state)?;
+        // A directory that already belongs to a member does not need the leader.
+        if let Some(joined) = joined(join, &state) {
             return Ok(joined);
         }
         let unavailable = |error: ProposeError| refused(Reason::Unavailable, error);
@@ -164,7 +158,7 @@ impl Admission {
             );
             return Err(refused(Reason::Refused, message));
         }
-        self.check_token(join, &newest)?;
+        let admitted_by = self.name_credential(from, &newest)?;
         // Nodes may ask while the founder starts. It must be the first member, and begin the shards alone.
         if newest.shard_map.is_empty() {
             return Err(refused(Reason::Unavailable, "the cluster is being founded"));
@@ -177,47 +171,51 @@ impl Admission {
             let message = "the cluster was started with --read-only, and its manifests lie on the disk of its only node";
             return Err(refused(Reason::Refused, message));
         }
-        let command = Command::AdmitNode {
+        let action = Action::AdmitNode {
             disk_id: join.disk_id,
             addresses: join.addresses.clone(),
             zone: join.zone.clone(),
         };
-        match self.member.settings.propose(command).await {
-            Ok(response) if matches!(response.applied, Applied::Node(_)) => {}
-            Ok(_) => return Err(refused(Reason::Refused, "the cluster gave it no id")),
-            Err(ProposeError::Conflict(conflict)) => {
-                return Err(refused(Reason::Refused, conflict));
-            }
-            Err(error) => return Err(unavailable(error)),
-        }
+        let author = Author {
+            token: admitted_by,
+            address: join.addresses.link.clone(),
+        };
+        let difference = Difference {
+            setting: "node".to_owned(),
+            before: String::new(),
+            after: "joined".to_owned(),
+        };
+        let changes = Changes {
+            env: self.env.clone(),
+            member: self.member.clone(),
+        };
+        let admitted = changes.propose(&author, action, &difference).await;
+        admitted.map_err(|error| match error.class {
+            ErrorClass::Invalid => refused(Reason::Refused, error.message),
+            _ => refused(Reason::Unavailable, error.message),
+        })?;
         let gone = || refused(Reason::Unavailable, "it was removed at once");
         joined(join, &self.member.settings.state()).ok_or_else(gone)
     }
 
-    fn check_token(&self, join: &Join, state: &ClusterState) -> Result<(), Refused> {
-        if !self.token_required {
-            return Ok(());
-        }
-        let advice = "get one by `spandrel token create --join` at a member, and give it by --join-token or SPANDREL_JOIN_TOKEN";
-        let Some(token) = &join.token else {
-            let message = format!("a join token is required: {advice}");
-            return Err(refused(Reason::Token, message));
-        };
-        let is_secret = self.secret.as_ref().is_some_and(|own| own.matches(token));
-        if is_secret || is_valid_token(state, token, self.env.now()) {
-            return Ok(());
-        }
-        let message = if self.secret.is_some() {
-            "the node has neither this member's join secret nor a valid join token: give all nodes the same --join-secret-file, and restart those that have read an earlier one".to_owned()
-        } else {
-            format!("the join token is not known or has expired: {advice}")
-        };
-        Err(refused(Reason::Token, message))
+    /// Names the key that the caller has proved, for the record of changes. This node may have accepted a join token
+    /// before it learned of its revocation.
+    fn name_credential(&self, from: Caller, newest: &ClusterState) -> Result<String, Refused> {
+        Ok(match from {
+            Caller::Node(_) | Caller::Joining(Credential::LinkSecret) => "link secret".to_owned(),
+            Caller::Joining(Credential::JoinSecret) => "join secret".to_owned(),
+            Caller::Joining(Credential::LocalToken) => "local.token".to_owned(),
+            Caller::Joining(token @ Credential::JoinToken(id)) => {
+                if !valid_tokens(newest, self.env.now()).any(|key| key.credential == token) {
+                    return Err(refused(
+                        Reason::Token,
+                        "the join token was revoked or has expired",
+                    ));
+                }
+                format!("join token {}", const_hex::encode(id))
+            }
+        })
     }
-}
-
-fn join_address(join: &Join) -> &str {
-    &join.addresses.link
 }
 
 /// Compares clusters and numbers of shards. Each refusal names the values of both sides.
@@ -256,6 +254,7 @@ fn joined(join: &Join, state: &ClusterState) -> Option<Joined> {
         cluster_id: state.cluster_id,
         node: *node,
         shards: state.shards,
+        link_secret: link_secret(state)?,
         members: members
             .map(|(id, member)| (*id, member.addresses.link.clone()))
             .collect(),
@@ -264,8 +263,8 @@ fn joined(join: &Join, state: &ClusterState) -> Option<Joined> {
 
 #[cfg(test)]
 mod tests {
-    use spandrel_raft::ClusterSeed;
     use spandrel_raft::state::NodeAddresses;
+    use spandrel_raft::{ClusterSeed, Command};
 
     use super::*;
 
@@ -288,8 +287,6 @@ mod tests {
             disk_id: 9,
             addresses: NodeAddresses::default(),
             zone: String::new(),
-            program: describe(),
-            token: None,
             expected_shards: None,
             cluster_id: None,
         }

@@ -13,18 +13,24 @@ use tokio::time::Instant;
 use super::message::{Answer, Join, Joined, Refused, Request};
 use super::register::OUTDATED_DIRECTORY;
 use crate::limits::{
-    JOIN_CALL_MS, JOIN_DEADLINE_MS, JOIN_PAUSE_MS, REJOIN_CALL_MS, WAITING_LOG_MS,
+    JOIN_CALL_MS, JOIN_DEADLINE_MS, JOIN_KEY_GRACE_MS, JOIN_PAUSE_MS, REJOIN_CALL_MS,
+    WAITING_LOG_MS,
 };
 use crate::node::{StartError, start_error};
 
 /// Advice for an operator who has started a copy of a running node.
 pub(super) const CLONED_DIRECTORY: &str = "this data directory is a copy of its directory. To add a node, run `spandrel node join ADDRESS` with an empty --data-dir; to move the node, stop it and then copy its directory again";
 
+/// Advice for a node whose keys a member does not accept.
+const NEEDS_KEY: &str = "get a join token by `spandrel token create --join` at a member, and give it by --join-token or SPANDREL_JOIN_TOKEN; or give all nodes the same --join-secret-file, and restart those that have read an earlier one";
+
 /// The response of one address.
 enum Reply {
     Joined(Joined),
     /// Final: every other member would respond the same.
     Refused(Refused),
+    /// The member accepts none of this node's keys.
+    NoCommonKey,
     /// Another member may accept the node, or this one later.
     Unavailable(String),
 }
@@ -41,16 +47,30 @@ pub(crate) async fn ask_to_join(
     check_addresses(addresses)?;
     let deadline = Instant::now() + Duration::from_millis(JOIN_DEADLINE_MS);
     let mut logged: Option<Instant> = None;
+    let mut first_refusal: Option<Instant> = None;
     loop {
         let mut reasons = Vec::new();
+        let mut refusing = None;
         for address in addresses {
             match request_join(link, address, join, JOIN_CALL_MS).await {
                 Reply::Joined(joined) => return Ok(joined),
                 Reply::Refused(refused) => {
                     return Err(error(&format!("{address} refuses: {}", refused.message)));
                 }
+                Reply::NoCommonKey => {
+                    refusing = Some(address);
+                    reasons.push(format!("{address}: {}", LinkError::NoCommonKey));
+                }
                 Reply::Unavailable(reason) => reasons.push(format!("{address}: {reason}")),
             }
+        }
+        if let Some(address) = refusing
+            && first_refusal.get_or_insert_with(Instant::now).elapsed()
+                >= Duration::from_millis(JOIN_KEY_GRACE_MS)
+        {
+            return Err(error(&format!(
+                "{address} refuses: a join token is required, and this node has none, or one that is not known or has expired: {NEEDS_KEY}"
+            )));
         }
         let pause = Duration::from_millis(JOIN_PAUSE_MS);
         if gives_up && Instant::now() + pause >= deadline {
@@ -92,6 +112,11 @@ pub(crate) async fn check_membership(
                 }
                 foreign.get_or_insert(error);
             }
+            Reply::NoCommonKey => {
+                foreign.get_or_insert(start_error("come back to the cluster")(&format!(
+                    "{address} refuses: it does not know this directory's link secret. If the directory belongs to another cluster, use an empty data directory or an address of that cluster. If it is a copy from before the secret was replaced, {NEEDS_KEY}"
+                )));
+            }
             Reply::Unavailable(reason) => {
                 tracing::warn!(
                     address,
@@ -124,7 +149,9 @@ pub(super) fn reason_of(error: LinkError) -> String {
         LinkError::Unreachable { reason, .. } => format!("cannot be reached: {reason}"),
         LinkError::NoAnswer { reason, .. } => format!("did not answer: {reason}"),
         LinkError::Refused { reason, .. } => format!("refused: {reason}"),
-        error @ (LinkError::OtherProtocol(_) | LinkError::TooLarge { .. }) => error.to_string(),
+        error @ (LinkError::OtherProtocol(_)
+        | LinkError::NoCommonKey
+        | LinkError::TooLarge { .. }) => error.to_string(),
     }
 }
 
@@ -175,6 +202,7 @@ async fn request_join(link: &dyn Link, address: &str, join: &Join, deadline_ms: 
     let called = link.call_address(address, PeerService::Membership, request, deadline);
     let answer = match called.await {
         Ok(bytes) => Answer::decode(bytes),
+        Err(LinkError::NoCommonKey) => return Reply::NoCommonKey,
         Err(error) => return Reply::Unavailable(reason_of(error)),
     };
     match answer {

@@ -10,13 +10,15 @@ use spandrel_cluster::outdated::LastWrites;
 use spandrel_link::{Link, LinkClass, LinkIdentity, PeerService};
 use spandrel_model::ids::{NodeId, Term};
 use spandrel_model::policy::PolicySet;
+use spandrel_model::tenancy::LinkSecret;
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::state::{NodeRegistration, ShardRecord};
 use spandrel_raft::{Command, DirectoryIdentity, RaftOptions, Settings, Start, Survey, survey};
 use spandrel_runtime::{Env, Shared, StartPhase};
 
-use super::handler::{MembershipHandler, describe};
+use super::handler::MembershipHandler;
 use super::join::{ask_to_join, check_membership, check_return};
+use super::keyring::{self, Keyring};
 use super::message::{Answer, Join, Location, Request};
 use super::raft_link::{RaftHandler, RaftLink};
 use super::register::{Registration, register};
@@ -24,6 +26,7 @@ use super::{NodeStart, PeerRouter};
 use crate::controller::{ControllerArguments, peer_addresses};
 use crate::identity::StartIds;
 use crate::node::{NodeOptions, StartError, start_error};
+use crate::tenants::Changes;
 
 /// The node that founds a cluster; it assigns the ids of all others.
 const FIRST_NODE: NodeId = NodeId(1);
@@ -54,6 +57,8 @@ struct NodeOrigin {
     node: NodeId,
     start: Start,
     last_writes: LastWrites,
+    /// `None` for a node that founds a cluster.
+    link_secret: Option<LinkSecret>,
     peers: BTreeMap<NodeId, String>,
 }
 
@@ -71,12 +76,17 @@ impl Member {
             node: Some(origin.node),
             boot: start_ids.boot(),
         };
+        let keys = Keyring::new(options, &env.clock, origin.link_secret.clone());
         let link = env
             .links
-            .start(link_identity, Arc::clone(&router) as _)
+            .start(
+                link_identity,
+                Arc::clone(&keys) as _,
+                Arc::clone(&router) as _,
+            )
             .await
             .map_err(|error| start_error("open the links to other nodes")(&error))?;
-        let opened = Self::open_settings(options, env, start_ids, &origin, &link, &router);
+        let opened = Self::open_settings(options, env, start_ids, &origin, &link, &keys, &router);
         match opened.await {
             Ok(member) => Ok(member),
             Err(error) => {
@@ -93,6 +103,7 @@ impl Member {
         start_ids: &Arc<StartIds>,
         origin: &NodeOrigin,
         link: &Arc<dyn Link>,
+        keys: &Keyring,
         router: &Arc<PeerRouter>,
     ) -> Result<Self, StartError> {
         let raft = RaftOptions {
@@ -104,6 +115,7 @@ impl Member {
         let settings = Settings::open(raft, Arc::new(RaftLink(Arc::clone(link))))
             .await
             .map_err(|error| start_error("open the settings")(&error))?;
+        keys.follow(settings.watch());
         let disk = Arc::clone(&env.disk);
         crate::directory::follow(&settings, disk, &options.data_dir);
         router.set(
@@ -140,7 +152,7 @@ impl Member {
             router: Arc::default(),
             ..member.clone()
         };
-        let handler = MembershipHandler::new(env.clone(), answering, options);
+        let handler = MembershipHandler::new(env.clone(), answering);
         let founds = matches!(origin.start, Start::Found(_));
         let registered = async {
             router.set(PeerService::Membership, Arc::new(handler));
@@ -174,6 +186,12 @@ impl Member {
         }
         self.incarnation = register(&self.settings, &self.registration, env).await?;
         if founds && alone && self.settings.state().shard_map.is_empty() {
+            let changes = Changes {
+                env: env.clone(),
+                member: self.clone(),
+            };
+            let founded = changes.found_link_secret().await;
+            founded.map_err(|error| start_error("found the cluster")(&error))?;
             let node = self.node();
             let record = ShardRecord {
                 term: Term(1),
@@ -258,41 +276,49 @@ async fn determine_origin(
         .block(move || DirectoryIdentity::read(disk.as_ref(), &dir))
         .await
         .map_err(|error| start_error("open the settings")(&error))?;
-    let join = |cluster_id, token, expected_shards| Join {
+    let join = |cluster_id, expected_shards| Join {
         disk_id: start_ids.disk_id(),
         addresses: options.addresses.clone(),
         zone: options.zone.clone(),
-        program: describe(),
-        token,
         expected_shards,
         cluster_id,
     };
-    let last_writes = match known {
+    let (last_writes, link_secret) = match known {
         Some(_) => check_directory(options, env, start_ids).await?,
-        None => LastWrites::default(),
+        None => (LastWrites::default(), None),
+    };
+    let keep = |secret: &LinkSecret| {
+        let written = keyring::write(env.disk.as_ref(), &options.data_dir, secret);
+        written.map_err(|error| start_error("store the link secret")(&error))
     };
     match (known, &options.start) {
         (Some(known), NodeStart::Found | NodeStart::FromCold { .. }) => Ok(NodeOrigin {
             last_writes,
+            link_secret,
             cluster_id: known.cluster_id,
             node: known.node,
             start: Start::Found(options.seed.clone()),
             peers: BTreeMap::new(),
         }),
         (Some(known), NodeStart::Join { addresses, .. }) => {
-            let join = join(Some(known.cluster_id), None, None);
-            let link = joining_link(env, start_ids.boot()).await?;
+            let join = join(Some(known.cluster_id), None);
+            let link = joining_link(options, env, start_ids.boot(), link_secret.clone()).await?;
             let fits = check_membership(link.as_ref(), addresses, &join).await;
             link.close().await;
-            let members = fits?.map(|joined| joined.members).unwrap_or_default();
+            let (members, given) = fits?
+                .map(|joined| (joined.members, joined.link_secret))
+                .unzip();
+            let link_secret = keyring::latest(link_secret, given);
+            link_secret.as_ref().map_or(Ok(()), keep)?;
             Ok(NodeOrigin {
                 last_writes,
+                link_secret,
                 cluster_id: known.cluster_id,
                 node: known.node,
                 start: Start::Join {
                     cluster_id: known.cluster_id,
                 },
-                peers: members.into_iter().collect(),
+                peers: members.into_iter().flatten().collect(),
             })
         }
         (None, NodeStart::Found | NodeStart::FromCold { .. }) => {
@@ -305,6 +331,7 @@ async fn determine_origin(
             }
             Ok(NodeOrigin {
                 last_writes,
+                link_secret,
                 cluster_id: options.seed.cluster_id,
                 node: FIRST_NODE,
                 start: Start::Found(options.seed.clone()),
@@ -315,13 +342,12 @@ async fn determine_origin(
             None,
             NodeStart::Join {
                 addresses,
-                token,
                 expected_shards,
+                ..
             },
         ) => {
-            let token = token.clone().or_else(|| options.join_secret.clone());
-            let join = join(None, token, *expected_shards);
-            let link = joining_link(env, start_ids.boot()).await?;
+            let join = join(None, *expected_shards);
+            let link = joining_link(options, env, start_ids.boot(), None).await?;
             // Nodes with a secret start unattended, perhaps long before the first member.
             let gives_up = options.join_secret.is_none();
             (env.start_phase)(StartPhase::AskingToJoin);
@@ -329,6 +355,7 @@ async fn determine_origin(
             (env.start_phase)(StartPhase::Opening);
             link.close().await;
             let joined = joined?;
+            keep(&joined.link_secret)?;
             tracing::info!(
                 node = joined.node.0,
                 cluster = format!("{:016x}", joined.cluster_id),
@@ -337,6 +364,7 @@ async fn determine_origin(
             );
             Ok(NodeOrigin {
                 last_writes,
+                link_secret: Some(joined.link_secret),
                 cluster_id: joined.cluster_id,
                 node: joined.node,
                 start: Start::Join {
@@ -348,25 +376,28 @@ async fn determine_origin(
     }
 }
 
-/// Asks the other nodes whether a used directory may start, and returns what it was writing.
+/// Asks the other nodes whether a used directory may start, and returns what it was writing and its link secret.
 async fn check_directory(
     options: &NodeOptions,
     env: &Env,
     start_ids: &Arc<StartIds>,
-) -> Result<LastWrites, StartError> {
+) -> Result<(LastWrites, Option<LinkSecret>), StartError> {
     let (disk, dir) = (Arc::clone(&env.disk), settings_dir(&options.data_dir));
     // An unreadable log is reported when the settings are opened.
-    let Ok(survey) = env.block(move || survey(disk.as_ref(), &dir)).await else {
-        return Ok(LastWrites::default());
+    let survey = env.block(move || survey(disk.as_ref(), &dir)).await.ok();
+    let state = survey.as_ref().map(|survey| &survey.state);
+    let secret = keyring::read(env.disk.as_ref(), &options.data_dir, state);
+    let Some(survey) = survey else {
+        return Ok((LastWrites::default(), secret));
     };
     let others = other_addresses(options, &survey);
     if !others.is_empty() {
-        let link = joining_link(env, start_ids.boot()).await?;
+        let link = joining_link(options, env, start_ids.boot(), secret.clone()).await?;
         let checked = check_return(link.as_ref(), others, &survey).await;
         link.close().await;
         checked?;
     }
-    Ok(LastWrites::of(&survey.state, survey.node))
+    Ok((LastWrites::of(&survey.state, survey.node), secret))
 }
 
 /// The addresses at which the other nodes of a used directory may be.
@@ -384,14 +415,20 @@ pub(super) fn other_addresses<'a>(
 }
 
 /// Opens links for a node that has no id yet.
-pub(super) async fn joining_link(env: &Env, boot: u64) -> Result<Arc<dyn Link>, StartError> {
+pub(super) async fn joining_link(
+    options: &NodeOptions,
+    env: &Env,
+    boot: u64,
+    secret: Option<LinkSecret>,
+) -> Result<Arc<dyn Link>, StartError> {
     let identity = LinkIdentity {
         cluster_id: 0,
         node: None,
         boot,
     };
+    let keys = Keyring::new(options, &env.clock, secret);
     env.links
-        .start(identity, Arc::new(PeerRouter::default()))
+        .start(identity, keys, Arc::new(PeerRouter::default()))
         .await
         .map_err(|error| start_error("open the links to other nodes")(&error))
 }

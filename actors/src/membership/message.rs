@@ -6,20 +6,24 @@ use bytes::Bytes;
 use prost::Message;
 use spandrel_cluster::outdated::LaterRecords;
 use spandrel_model::ids::{Lsn, NodeId, ShardId};
+use spandrel_model::settings::ClusterSetting;
+use spandrel_model::tenancy::LinkSecret;
 use spandrel_raft::limits::{MAX_ADDRESS_BYTES, MAX_NODES, MAX_SHARDS};
 use spandrel_raft::state::NodeAddresses;
 use spandrel_runtime::wire;
 
-use crate::limits::{MAX_REASON_BYTES, MAX_TOKEN_BYTES, MAX_VERSION_BYTES};
-use crate::membership::JoinSecret;
+use crate::limits::{MAX_REASON_BYTES, MAX_VERSION_BYTES};
 
 pub(super) use spandrel_runtime::wire::refusal::Reason;
 pub(super) use wire::membership_request::Body as WireRequest;
 
-/// A program's version, for people.
+/// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Description {
+    /// For people.
     pub(crate) program_version: String,
+    /// The last entry of the settings that the node has applied.
+    pub(crate) applied_index: u64,
 }
 
 /// A request to become a member.
@@ -28,8 +32,6 @@ pub(crate) struct Join {
     pub(crate) disk_id: u64,
     pub(crate) addresses: NodeAddresses,
     pub(crate) zone: String,
-    pub(crate) program: Description,
-    pub(crate) token: Option<JoinSecret>,
     pub(crate) expected_shards: Option<u16>,
     /// The cluster that the directory belongs to, if any.
     pub(crate) cluster_id: Option<u64>,
@@ -41,6 +43,7 @@ pub(crate) struct Joined {
     pub(crate) cluster_id: u64,
     pub(crate) node: NodeId,
     pub(crate) shards: u16,
+    pub(crate) link_secret: LinkSecret,
     pub(crate) members: Vec<(NodeId, String)>,
 }
 
@@ -142,8 +145,10 @@ fn later_records(
 }
 
 impl Description {
-    fn decode(version: String) -> Result<Self, MessageError> {
+    fn decode(description: wire::Description) -> Result<Self, MessageError> {
+        let version = description.program_version;
         Ok(Self {
+            applied_index: description.applied_index,
             program_version: text("program_version", version, MAX_VERSION_BYTES)?,
         })
     }
@@ -193,12 +198,6 @@ impl Request {
                     grpc: join.addresses.grpc.clone(),
                 }),
                 zone: join.zone.clone(),
-                program_version: join.program.program_version.clone(),
-                token: join
-                    .token
-                    .as_ref()
-                    .map_or("", JoinSecret::reveal)
-                    .to_owned(),
                 shards: join.expected_shards.unwrap_or(0).into(),
                 cluster_id: join.cluster_id.unwrap_or(0),
             }),
@@ -227,10 +226,8 @@ impl Request {
             Some(WireRequest::Locate(asker)) => return Location::decode(asker).map(Self::Locate),
             None => return Err(wrong("message", "unknown request")),
         };
-        let program = Description::decode(join.program_version)?;
         let addresses = join.addresses.unwrap_or_default();
         let address = |field, value| text(field, value, MAX_ADDRESS_BYTES);
-        let token = text("token", join.token, MAX_TOKEN_BYTES)?;
         let expected_shards = match join.shards {
             0 => None,
             shards => Some(shard_count("shards", shards)?),
@@ -243,8 +240,6 @@ impl Request {
                 grpc: address("grpc address", addresses.grpc)?,
             },
             zone: text("zone", join.zone, MAX_ADDRESS_BYTES)?,
-            program,
-            token: (!token.is_empty()).then(|| JoinSecret::from_text(&token)),
             expected_shards,
             cluster_id: (join.cluster_id != 0).then_some(join.cluster_id),
         }))
@@ -259,6 +254,7 @@ impl Answer {
                 cluster_id: joined.cluster_id,
                 node: joined.node.0,
                 shards: joined.shards.into(),
+                link_secret: joined.link_secret.print(),
                 members: joined
                     .members
                     .into_iter()
@@ -291,6 +287,7 @@ impl Answer {
             }),
             Self::Described(description) => Body::Description(wire::Description {
                 program_version: description.program_version,
+                applied_index: description.applied_index,
             }),
         };
         let answer = wire::MembershipAnswer { body: Some(body) };
@@ -309,7 +306,7 @@ impl Answer {
                 Ok(Self::Refused(Refused { reason, message }))
             }
             Some(Body::Description(description)) => {
-                Description::decode(description.program_version).map(Self::Described)
+                Description::decode(description).map(Self::Described)
             }
             Some(Body::JournalAhead(ahead)) => {
                 let shards = ahead.shards.into_iter().map(later_records);
@@ -338,6 +335,8 @@ impl Joined {
             cluster_id: joined.cluster_id,
             node: NodeId(joined.node),
             shards: shard_count("shards", joined.shards)?,
+            link_secret: LinkSecret::parse(&joined.link_secret)
+                .map_err(|_| wrong("link secret", "it cannot be read"))?,
             members: joined
                 .members
                 .into_iter()
@@ -355,27 +354,24 @@ mod tests {
     use super::*;
 
     fn join() -> impl Strategy<Value = Join> {
-        let texts = (".{0,40}", ".{0,40}", "[a-z]{0,9}", "[0-9.]{0,9}");
+        let texts = (".{0,40}", ".{0,40}", "[a-z]{0,9}");
         let numbers = (any::<u64>(), 0u32..13);
-        let rest = (prop::option::of("[a-f0-9-]{1,40}"), any::<Option<u64>>());
-        (texts, numbers, rest).prop_map(|((link, http, zone, version), numbers, rest)| {
-            let (disk_id, shards) = numbers;
-            Join {
-                disk_id,
-                addresses: NodeAddresses {
-                    link,
-                    http,
-                    grpc: String::new(),
-                },
-                zone,
-                program: Description {
-                    program_version: version,
-                },
-                token: rest.0.map(|token| JoinSecret::from_text(&token)),
-                expected_shards: Some(1u16 << shards).filter(|_| shards % 2 == 0),
-                cluster_id: rest.1.filter(|id| *id != 0),
-            }
-        })
+        (texts, numbers, any::<Option<u64>>()).prop_map(
+            |((link, http, zone), numbers, cluster_id)| {
+                let (disk_id, shards) = numbers;
+                Join {
+                    disk_id,
+                    addresses: NodeAddresses {
+                        link,
+                        http,
+                        grpc: String::new(),
+                    },
+                    zone,
+                    expected_shards: Some(1u16 << shards).filter(|_| shards % 2 == 0),
+                    cluster_id: cluster_id.filter(|id| *id != 0),
+                }
+            },
+        )
     }
 
     proptest! {
@@ -391,7 +387,8 @@ mod tests {
         #[test]
         fn answers_round_trip(cluster_id in 1u64.., node in 1u64.., members in prop::collection::vec((1u64.., "[a-z:]{0,20}"), 0..9)) {
             let members = members.into_iter().map(|(node, address)| (NodeId(node), address));
-            let joined = Joined { cluster_id, node: NodeId(node), shards: 64, members: members.collect() };
+            let link_secret = LinkSecret { generation: node, current: [1; 32], previous: Some([2; 32]) };
+            let joined = Joined { cluster_id, node: NodeId(node), shards: 64, link_secret, members: members.collect() };
             let refused = Refused { reason: Reason::Token, message: "expired".to_owned() };
             let others = joined.members.iter().map(|(_, address)| address.clone()).collect();
             let located = Answer::Located(Location { node: NodeId(node), address: "a:1".to_owned() }, others);
@@ -420,12 +417,10 @@ mod tests {
         };
         assert!(decode(&good).is_ok());
         let long = "x".repeat(2_000);
-        let mut bad = vec![good.clone(); 5];
+        let mut bad = vec![good.clone(); 3];
         bad[0].zone.clone_from(&long);
-        bad[1].token.clone_from(&long);
-        bad[2].shards = 3;
-        bad[3].shards = 8_192;
-        bad[4].program_version.clone_from(&long);
+        bad[1].shards = 3;
+        bad[2].shards = 8_192;
         for join in bad {
             assert!(decode(&join).is_err(), "{join:?}");
         }

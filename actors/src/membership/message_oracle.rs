@@ -7,24 +7,16 @@ use bytes::Bytes;
 use spandrel_raft::limits::{MAX_ADDRESS_BYTES, MAX_NODES, MAX_SHARDS};
 
 use super::message::{Answer, Join, MessageError, Request};
-use crate::limits::{MAX_REASON_BYTES, MAX_TOKEN_BYTES, MAX_VERSION_BYTES};
+use crate::limits::{MAX_REASON_BYTES, MAX_VERSION_BYTES};
 
 /// Reads the bytes as a request and as a response.
 pub fn check_any(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Some(request) = accepted(Request::decode(bytes.clone())) {
-        let again = Request::decode(request.encode());
-        let encoded = match request {
-            Request::Join(join) => {
-                check_join(&join);
-                Request::Join(as_encoded(join))
-            }
-            Request::Describe
-            | Request::Return { .. }
-            | Request::JournalEnds(_)
-            | Request::Locate(_) => request,
-        };
-        assert_eq!(again, Ok(encoded));
+        if let Request::Join(join) = &request {
+            check_join(join);
+        }
+        assert_eq!(Request::decode(request.encode()), Ok(request));
     }
     if let Some(answer) = accepted(Answer::decode(bytes.clone())) {
         check_answer(&answer);
@@ -38,12 +30,6 @@ pub fn check_any(bytes: &[u8]) {
             _ => assert_eq!(again, answer),
         }
     }
-}
-
-/// A token of blanks is decoded as an empty one, and encoded as none.
-fn as_encoded(mut join: Join) -> Join {
-    join.token = join.token.filter(|token| !token.reveal().is_empty());
-    join
 }
 
 fn accepted<T>(result: Result<T, MessageError>) -> Option<T> {
@@ -66,9 +52,6 @@ fn check_join(join: &Join) {
     ] {
         assert!(text.len() <= MAX_ADDRESS_BYTES);
     }
-    let token = join.token.as_ref().map_or("", |token| token.reveal());
-    assert!(token.len() <= MAX_TOKEN_BYTES);
-    assert!(join.program.program_version.len() <= MAX_VERSION_BYTES);
     join.expected_shards.into_iter().for_each(check_shards);
 }
 

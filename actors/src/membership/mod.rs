@@ -9,6 +9,7 @@ mod contact;
 mod handler;
 mod join;
 mod journals;
+mod keyring;
 mod locate;
 mod member;
 mod message;
@@ -21,6 +22,7 @@ mod raft_link;
 #[cfg(test)]
 mod raft_link_test;
 mod register;
+mod rotation;
 mod router;
 mod start;
 mod stop;
@@ -29,6 +31,7 @@ mod view;
 
 pub(crate) use calls::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 pub(crate) use contact::Contact;
+pub use keyring::keep_link_secret;
 pub(crate) use member::Member;
 pub use member::settings_dir;
 pub(crate) use protocol::await_same_protocol;

@@ -11,6 +11,7 @@ use spandrel_raft::survey;
 use spandrel_runtime::{Env, StartPhase};
 use tokio::time::{Instant, sleep};
 
+use super::keyring;
 use super::member::{joining_link, other_addresses};
 use super::message::Request;
 use super::settings_dir;
@@ -32,7 +33,8 @@ pub(crate) async fn await_same_protocol(
     if addresses.is_empty() {
         return Ok(());
     }
-    let link = joining_link(env, 0).await?;
+    let secret = keyring::read(env.disk.as_ref(), &options.data_dir, Some(&survey.state));
+    let link = joining_link(options, env, 0, secret).await?;
     let mut logged: Option<Instant> = None;
     while let Some(reason) = reason_to_wait(link.as_ref(), &addresses).await {
         (env.start_phase)(StartPhase::OtherProtocol);

@@ -53,7 +53,7 @@ pub(crate) async fn register(
             }
             Err(error) => tracing::warn!(
                 %error,
-                "waiting for a majority of the cluster; if the other nodes have new addresses, name them to `spandrel node join`; if they run another release, stop all nodes, then start the new program on each; if most voters are lost for good, stop this node and run `spandrel node recover`; a node that was removed waits in vain and must join again with an empty data directory"
+                "waiting for a majority of the cluster; if the other nodes have new addresses, name them to `spandrel node join`; if this directory has missed a replacement of the link secret, run `spandrel node join` with a join token; if they run another release, stop all nodes, then start the new program on each; if most voters are lost for good, stop this node and run `spandrel node recover`; a node that was removed waits in vain and must join again with an empty data directory"
             ),
         }
         metrics::gauge!("spandrel_majority_lost").set(1);

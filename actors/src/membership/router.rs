@@ -25,7 +25,7 @@ impl PeerRouter {
 
 impl PeerHandler for PeerRouter {
     fn deliver(&self, call: IncomingCall) {
-        if call.from == Caller::Joining && call.service != PeerService::Membership {
+        if matches!(call.from, Caller::Joining(_)) && call.service != PeerService::Membership {
             let refusal = "a node that is not a member may only ask to join";
             let _ = call.reply.send(Err(refusal.to_owned()));
             return;
@@ -79,14 +79,11 @@ mod tests {
         assert!(ask(&router, member, PeerService::Query).await.is_ok());
         assert!(ask(&router, member, PeerService::Raft).await.is_err());
         // a joining node may use one service only
-        let stranger = ask(&router, Caller::Joining, PeerService::Query).await;
+        let joining = Caller::Joining(spandrel_link::Credential::JoinSecret);
+        let stranger = ask(&router, joining, PeerService::Query).await;
         assert!(stranger.unwrap_err().contains("join"));
         router.set(PeerService::Membership, Arc::new(Echo));
-        assert!(
-            ask(&router, Caller::Joining, PeerService::Membership)
-                .await
-                .is_ok()
-        );
+        assert!(ask(&router, joining, PeerService::Membership).await.is_ok());
         router.close();
         assert!(ask(&router, member, PeerService::Query).await.is_err());
     }

@@ -20,7 +20,7 @@ pub enum NodeStart {
     Join {
         /// Link addresses of members (`host:port`), asked in turn.
         addresses: Vec<String>,
-        /// The join token, if the cluster requires one.
+        /// The join token, if the node has no other key.
         token: Option<JoinSecret>,
         /// The number of shards that the operator expects; `None` accepts that of the cluster.
         expected_shards: Option<u16>,

@@ -2,11 +2,17 @@
 
 use std::fmt;
 
-use sha2::{Digest, Sha256};
+use spandrel_link::{Credential, Key};
+use spandrel_model::cluster::NewJoinToken;
+use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::settings::{ClusterSetting, Stored, Update};
+use spandrel_model::tenancy::{Author, JoinToken};
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::TokenHash;
-use subtle::ConstantTimeEq;
+use spandrel_raft::limits::MAX_JOIN_TOKENS;
+
+use crate::limits::JOIN_TOKEN_SECONDS;
+use crate::tenants::Changes;
 
 /// Makes a token recognisable in logs and repositories.
 const PREFIX: &str = "spandrel-join-";
@@ -34,32 +40,73 @@ impl JoinSecret {
         Self(text.trim().to_owned())
     }
 
-    /// The token itself, for its user and for the member that checks it.
+    /// The token itself, for its user.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Whether both are the same. Takes constant time.
-    pub(crate) fn matches(&self, other: &Self) -> bool {
-        self.hash().0.ct_eq(&other.hash().0).into()
-    }
-
-    /// The hash that the cluster stores.
-    pub(crate) fn hash(&self) -> TokenHash {
-        TokenHash(Sha256::digest(self.0.as_bytes()).into())
+    pub(super) fn key(&self) -> Key {
+        Key::of_text(Credential::JoinSecret, &self.0)
     }
 }
 
-/// Whether the token is known and has not expired by `now`. Takes constant time.
-pub(crate) fn is_valid_token(state: &ClusterState, secret: &JoinSecret, now: UnixNanos) -> bool {
-    let hash = secret.hash();
-    let mut found = subtle::Choice::from(0);
-    for (known, expires) in &state.join_tokens {
-        let live = subtle::Choice::from(u8::from(*expires > now));
-        found |= known.0.ct_eq(&hash.0) & live;
+/// The keys of the join tokens that have not expired by `now`.
+pub(super) fn valid_tokens(
+    state: &ClusterState,
+    now: UnixNanos,
+) -> impl Iterator<Item = Key> + use<> {
+    let tokens = JoinToken::all::<String>(state).into_iter();
+    let valid = tokens.filter(move |(_, token)| token.expires > now);
+    valid.filter_map(|(id, token)| {
+        Some(Key {
+            credential: Credential::JoinToken(const_hex::decode_to_array(id).ok()?),
+            bytes: token.sha256,
+        })
+    })
+}
+
+impl Changes {
+    /// Creates a join token, and removes the tokens that have expired.
+    pub(crate) async fn create_join_token(
+        &self,
+        author: &Author,
+    ) -> Result<NewJoinToken, PortError> {
+        let state = self.member.settings.state();
+        let (expired, valid): (Vec<_>, Vec<_>) = JoinToken::all::<String>(&*state)
+            .into_iter()
+            .partition(|(_, token)| token.expires <= self.env.expiry_time());
+        if valid.len() >= MAX_JOIN_TOKENS {
+            let message =
+                format!("there are {MAX_JOIN_TOKENS} join tokens already: use one, or revoke some");
+            return Err(PortError::new(
+                ErrorClass::Invalid,
+                "too_many_join_tokens",
+                message,
+            ));
+        }
+        let secret = JoinSecret::from_random((self.env.secret)());
+        let created = self.env.now();
+        let token = JoinToken {
+            sha256: secret.key().bytes,
+            created,
+            expires: created.plus(JOIN_TOKEN_SECONDS * UnixNanos::PER_SECOND),
+        };
+        let id = const_hex::encode(&self.env.random_number().to_le_bytes()[..5]);
+        let mut update = Update::named(&*state, &id, Some(&token))?;
+        // An id that is taken must not replace the other token.
+        update.replaced = Stored::default();
+        let difference = update.difference.clone();
+        let removed = expired
+            .iter()
+            .map(|(id, _)| Update::named::<JoinToken>(&*state, id, None));
+        let updates: Result<Vec<_>, _> = removed.chain([Ok(update)]).collect();
+        self.store_all(author, &updates?, &difference).await?;
+        Ok(NewJoinToken {
+            token: secret.0,
+            expires: token.expires,
+        })
     }
-    found.into()
 }
 
 #[cfg(test)]
@@ -67,29 +114,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_token_is_valid_until_it_expires() {
-        let mut state = ClusterState::default();
-        let secret = JoinSecret::from_random([7; 32]);
-        assert!(!is_valid_token(&state, &secret, UnixNanos(1)));
-        state.join_tokens.insert(secret.hash(), UnixNanos(10));
-        let other = JoinSecret::from_random([8; 32]);
-        state.join_tokens.insert(other.hash(), UnixNanos(5));
-        let typed = JoinSecret::from_text(&format!(" {}\n", secret.reveal()));
-        assert!(is_valid_token(&state, &typed, UnixNanos(9)));
-        assert!(!is_valid_token(&state, &typed, UnixNanos(10)));
-        assert!(!is_valid_token(&state, &other, UnixNanos(9)));
-        assert!(!is_valid_token(
-            &state,
-            &JoinSecret::from_text(""),
-            UnixNanos(1)
-        ));
-    }
-
-    #[test]
     fn a_token_is_not_shown_by_accident() {
         let secret = JoinSecret::from_random([7; 32]);
         assert!(!format!("{secret:?}").contains("0707"));
         assert!(secret.reveal().starts_with("spandrel-join-0707"));
-        assert_eq!(secret.reveal().len(), PREFIX.len() + 64);
+        let pasted = JoinSecret::from_text(&format!(" {}\n", secret.reveal()));
+        assert_eq!(pasted.key(), secret.key());
     }
 }

@@ -12,7 +12,6 @@ use spandrel_raft::state::{NodeRecord, NodeState};
 use spandrel_raft::{ClusterState, Members};
 
 use super::Member;
-use super::handler::describe;
 use super::message::{Answer, Request};
 use crate::limits::DESCRIBE_MS;
 
@@ -135,7 +134,7 @@ pub(super) async fn versions(
         _ => None,
     };
     let answers = join_all(others.into_iter().map(ask)).await;
-    let own = (member.node(), describe().program_version);
+    let own = (member.node(), member.describe().program_version);
     answers.into_iter().flatten().chain([own]).collect()
 }
 

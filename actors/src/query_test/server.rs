@@ -54,7 +54,8 @@ async fn invalid_query_requests_are_refused() {
     };
     let node = Caller::Node(NodeId(2));
     assert!(ask(node, vec![0xff; 40]).await.is_err());
-    assert!(ask(Caller::Joining, Vec::new()).await.is_err());
+    let joining = Caller::Joining(spandrel_link::Credential::JoinSecret);
+    assert!(ask(joining, Vec::new()).await.is_err());
     let refusal = |answer: Result<Bytes, String>| {
         let answer = spandrel_runtime::wire::QueryAnswer::decode(answer.unwrap()).unwrap();
         match answer.answer {

@@ -9,11 +9,11 @@ use metrics::counter;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::settings::{ClusterSetting, Kind, Stored, StoredSettings, Update};
+use spandrel_model::settings::{ClusterSetting, Difference, Kind, Stored, StoredSettings, Update};
 use spandrel_model::tenancy::{
-    Access, AccessMode, AccessRules, AccessToken, AccessView, AllowedSamplers, AuditView, Author,
-    Caller, KnownToken, LOCAL_TOKEN_PREFIX, NewToken, NewTokenRequest, Permit, Refusal, Right,
-    Role, SignIn, StrangerView, TokenView,
+    Access, AccessRules, AccessSetting, AccessToken, AccessView, AllowedSamplers, AuditView,
+    Author, Caller, JoinToken, KnownToken, LOCAL_TOKEN_PREFIX, Logouts, NewToken, NewTokenRequest,
+    Permit, Refusal, Right, Role, SignIn, Source, StrangerView, TokenView,
 };
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::Tenancy;
@@ -24,7 +24,7 @@ use wire::tenants_request::Body as Request;
 
 use super::peers::Peers;
 use super::refusal::{refuse, wrong_tenant};
-use super::session::{is_session, new_session, read_session};
+use super::session::{Session, is_session};
 use super::token::{digest, is_token, new_token};
 use super::{Callers, Changes};
 use crate::limits::{MAX_ACCESS_TOKENS, MAX_TOKEN_NAME_CHARS};
@@ -115,12 +115,12 @@ impl AccessPort {
     ) -> Result<Option<Arc<KnownToken>>, Refusal> {
         let token = caller.token.unwrap_or_default();
         if is_session(token) {
-            return self.decide_session(right, caller.is_local, token, now);
+            return self.decide_session(right, caller.source, token, now);
         }
         let rules = self.rules();
         // Commands send the local token unasked. One that outlives its node goes on where no token is needed.
         let hash = hash.filter(|_| !token.starts_with(LOCAL_TOKEN_PREFIX));
-        let decided = rules.decide(right, caller.is_local, hash, now);
+        let decided = rules.decide(right, caller.source, hash, now);
         match caller.malformed {
             Some(mistake) if decided.is_err() || rules.tokens().next().is_some() => {
                 Err(Refusal::Malformed(mistake))
@@ -133,19 +133,18 @@ impl AccessPort {
     fn decide_session(
         &self,
         right: Right,
-        is_local: bool,
+        source: Source,
         session: &str,
         now: UnixNanos,
     ) -> Result<Option<Arc<KnownToken>>, Refusal> {
         let rules = self.rules();
-        let secret = self.tenancy().secret;
-        let token = read_session(session, &secret.0, now);
-        let decided = token.map(|id| rules.decide_session(right, id, now));
+        let session = Session::read(session, &self.changes.member.settings.state(), now);
+        let decided = session.map(|session| rules.decide_session(right, session.token_id, now));
         match decided {
             Some(Ok(known)) => Ok(Some(known)),
             Some(Err(refusal @ Refusal::Role(_))) => Err(refusal),
             _ if matches!(right, Right::Read | Right::Observe) => rules
-                .decide(right, is_local, None, now)
+                .decide(right, source, None, now)
                 .map_err(|_| Refusal::ExpiredToken),
             _ => Err(Refusal::ExpiredToken),
         }
@@ -156,7 +155,7 @@ impl AccessPort {
 pub(super) fn compile(state: &ClusterState) -> AccessRules {
     let tokens = AccessToken::all(state).into_iter();
     let tokens = tokens.map(|(id, token)| Arc::new(KnownToken { id, token }));
-    AccessRules::new(AccessMode::in_force(state).unwrap_or_default(), tokens)
+    AccessRules::new(AccessSetting::in_force(state).unwrap_or_default(), tokens)
 }
 
 impl Access for AccessPort {
@@ -235,10 +234,28 @@ impl Access for AccessPort {
     fn log_in(&self, token: &str) -> Result<String, PortError> {
         let (now, hash) = (self.changes.env.now(), digest(token));
         let rules = self.rules();
-        let known = rules.decide(Right::Read, false, Some(&hash), now);
+        let known = rules.decide(Right::Read, Source::default(), Some(&hash), now);
         let known = known.map_err(|refusal| refuse(&refusal, Right::Read))?;
         let known = known.ok_or_else(|| refuse(&Refusal::UnknownToken, Right::Read))?;
-        Ok(new_session(&known.id, &self.tenancy().secret.0, now))
+        Ok(Session::new(&known.id, now).signed(&self.changes.member.settings.state()))
+    }
+
+    fn log_out<'a>(&'a self, session: &'a str) -> PortFuture<'a, ()> {
+        Box::pin(async move {
+            let (state, now) = (self.changes.member.settings.state(), self.changes.env.now());
+            let session = Session::read(session, &state, now);
+            let Some(session) =
+                session.filter(|session| state.stored(Kind::TOKEN, session.token_id).is_some())
+            else {
+                return Ok(());
+            };
+            let mut logouts = Logouts::named(&*state, session.token_id).unwrap_or_default();
+            logouts.add(session.expires, now);
+            let mut update = Update::named(&*state, session.token_id, Some(&logouts))?;
+            // Logouts must not push the changes of operators out of the record.
+            update.difference = Difference::default();
+            self.changes.store(&Author::default(), update).await
+        })
     }
 
     fn sign_in(&self) -> Option<Arc<SignIn>> {
@@ -254,7 +271,7 @@ impl Access for AccessPort {
         self.shared.samplers.probability(&state, tenant, service)
     }
 
-    fn mode(&self) -> AccessMode {
+    fn mode(&self) -> AccessSetting {
         self.rules().mode()
     }
 
@@ -301,7 +318,7 @@ impl Access for AccessPort {
                 let view = TokenView {
                     id: known.id.clone(),
                     name: token.name.clone(),
-                    role: token.role,
+                    role: Some(token.role),
                     tenant: token.tenant.clone(),
                     created: token.created,
                     expires: token.expires,
@@ -310,7 +327,17 @@ impl Access for AccessPort {
                 ((token.name.clone(), known.id.clone()), view)
             });
             let by_name: BTreeMap<_, _> = by_name.collect();
-            by_name.into_values().collect()
+            let for_joins = JoinToken::all(&*self.changes.member.settings.state());
+            let for_joins = for_joins.into_iter().map(|(id, token)| TokenView {
+                id,
+                name: "join".to_owned(),
+                role: None,
+                tenant: None,
+                created: token.created,
+                expires: Some(token.expires),
+                last_used: None,
+            });
+            by_name.into_values().chain(for_joins).collect()
         })
     }
 
@@ -373,6 +400,10 @@ impl Access for AccessPort {
     fn revoke_token<'a>(&'a self, author: &'a Author, id: &'a str) -> PortFuture<'a, ()> {
         Box::pin(async move {
             let state = self.changes.member.settings.state();
+            if JoinToken::named(&*state, id).is_some() {
+                let update = Update::named::<JoinToken>(&*state, id, None)?;
+                return self.changes.store(author, update).await;
+            }
             if state.stored(Kind::TOKEN, id).is_none() {
                 let message =
                     format!("there is no token `{id}`: `spandrel token list` shows the ids");
@@ -387,7 +418,11 @@ impl Access for AccessPort {
                 .as_ref()
                 .map(AccessToken::describe)
                 .unwrap_or_default();
-            self.changes.store(author, update).await?;
+            let difference = update.difference.clone();
+            let updates = [update, Update::named::<Logouts>(&*state, id, None)?];
+            self.changes
+                .store_all(author, &updates, &difference)
+                .await?;
             self.callers.forget_token(id);
             Ok(())
         })

@@ -125,7 +125,7 @@ mod tests {
     fn caller(last: u8) -> Caller<'static> {
         Caller {
             address: [10, 0, last, 1].into(),
-            is_local: false,
+            source: Default::default(),
             token: None,
             malformed: None,
             tenant: Some("shop"),

@@ -37,8 +37,8 @@ pub(crate) struct TenantsPort {
     pub(crate) changes: Changes,
     pub(crate) peers: Peers,
     pub(crate) cold: Arc<dyn Cold>,
-    pub(crate) names: NameFinder,
     pub(crate) query: Arc<dyn Query>,
+    pub(crate) names: NameFinder,
     pub(crate) recovery_window_seconds: u64,
 }
 

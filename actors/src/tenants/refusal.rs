@@ -16,6 +16,15 @@ pub(super) fn refuse(refusal: &Refusal, right: Right) -> PortError {
             "none",
             needed(right),
         ),
+        Refusal::ForeignName => (
+            ErrorClass::Forbidden,
+            "foreign_name",
+            "none",
+            format!(
+                "without a token, this node answers only under an IP address, `localhost` or a name of its --http-name. {}",
+                command(right)
+            ),
+        ),
         Refusal::Malformed(mistake) => (
             ErrorClass::Unauthenticated,
             "unknown_token",
@@ -32,7 +41,7 @@ pub(super) fn refuse(refusal: &Refusal, right: Right) -> PortError {
             ErrorClass::Unauthenticated,
             "expired_token",
             "expired",
-            "the token has expired: create another one with `spandrel token create`".to_owned(),
+            "the token has expired, or the login has ended: log in again, or run `spandrel token create`".to_owned(),
         ),
         Refusal::Role(known) => {
             let (name, role) = (&known.token.name, known.token.role);
@@ -48,7 +57,10 @@ pub(super) fn refuse(refusal: &Refusal, right: Right) -> PortError {
             (ErrorClass::Forbidden, "role", "role", message)
         }
     };
-    count(reason);
+    // A sampler without a token is told to keep all traces.
+    if (refusal, right) != (&Refusal::NoToken, Right::Sample) {
+        count(reason);
+    }
     PortError::new(class, code, message)
 }
 
@@ -65,16 +77,22 @@ fn count(reason: &'static str) {
 
 /// The entry script of `docs/deploy` looks for the first words.
 fn needed(right: Right) -> String {
-    let advice = match right {
-        Right::Sample => {
-            "Samplers without headers have it in the path, /sampling/TOKEN, or are listed by `spandrel sampling allow`"
-        }
-        _ => {
-            "Commands read it from SPANDREL_TOKEN. On the node's machine they need none if they run as the node's user or with sudo, if necessary with `--data-dir DIRECTORY`"
-        }
-    };
     let activity = right.activity();
-    format!("a token is needed to {activity}: requests have it {PLACES}. {advice}")
+    format!(
+        "a token is needed to {activity}. {} Requests have it {PLACES}. Commands read it from SPANDREL_TOKEN. On the node's machine they need none if they run as the node's user or with sudo, if necessary with `--data-dir DIRECTORY`",
+        command(right)
+    )
+}
+
+fn command(right: Right) -> String {
+    let role = match right {
+        Right::Ingest => "ingest",
+        Right::Sample => "sampling",
+        Right::Public | Right::Read => "read",
+        Right::Observe => "read --tenant '*'",
+        Right::Administer => "admin",
+    };
+    format!("Make a token on a node's machine with `spandrel token create --role {role}`.")
 }
 
 fn malformed(mistake: MalformedToken) -> String {

@@ -1,9 +1,12 @@
-//! Sessions of browsers: the id of a token and an end, signed with the secret of the cluster, so that every node accepts
+//! Sessions of browsers: the id of a token and an end, signed with the secrets of the cluster, so that every node accepts
 //! them.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::settings::ClusterSetting;
+use spandrel_model::tenancy::{LinkSecret, Logouts};
+use spandrel_raft::ClusterState;
 use subtle::ConstantTimeEq;
 
 use crate::limits::SESSION_SECONDS;
@@ -14,54 +17,74 @@ pub(super) fn is_session(token: &str) -> bool {
     token.starts_with(PREFIX)
 }
 
-/// A new session of the holder of a token.
-pub(super) fn new_session(token_id: &str, secret: &[u8; 32], now: UnixNanos) -> String {
-    let until = now.0 / UnixNanos::PER_SECOND + SESSION_SECONDS;
-    let signature = sign(token_id, until, secret);
-    format!("{PREFIX}{token_id}-{until}-{signature}")
+/// The login of a browser.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Session<'a> {
+    pub(super) token_id: &'a str,
+    /// It tells the sessions of one token apart.
+    pub(super) expires: UnixNanos,
 }
 
-/// The id of the session's token; `None` for one that has ended or is not signed.
-pub(super) fn read_session<'a>(
-    session: &'a str,
-    secret: &[u8; 32],
-    now: UnixNanos,
-) -> Option<&'a str> {
-    let mut parts = session.strip_prefix(PREFIX)?.split('-');
-    let (id, until, signature) = (parts.next()?, parts.next()?, parts.next()?);
-    let until: u64 = until.parse().ok()?;
-    let is_signed: bool = sign(id, until, secret)
-        .as_bytes()
-        .ct_eq(signature.as_bytes())
-        .into();
-    let is_over = until <= now.0 / UnixNanos::PER_SECOND;
-    (is_signed && !is_over && parts.next().is_none()).then_some(id)
-}
+impl<'a> Session<'a> {
+    pub(super) fn new(token_id: &'a str, now: UnixNanos) -> Self {
+        let expires = now.plus(SESSION_SECONDS * UnixNanos::PER_SECOND);
+        Self { token_id, expires }
+    }
 
-fn sign(token_id: &str, until: u64, secret: &[u8; 32]) -> String {
-    // HMAC fills a short key with zeros.
-    let mut key = [0; 64];
-    key[..secret.len()].copy_from_slice(secret);
-    let mut mac = Hmac::<Sha256>::new(&key.into());
-    mac.update(format!("session {token_id} {until}").as_bytes());
-    const_hex::encode(mac.finalize().into_bytes())
+    /// `None` for a session that has ended or is not signed.
+    pub(super) fn read(text: &'a str, state: &ClusterState, now: UnixNanos) -> Option<Self> {
+        let mut parts = text.strip_prefix(PREFIX)?.split('-');
+        let session = Self {
+            token_id: parts.next()?,
+            expires: UnixNanos(parts.next()?.parse().ok()?),
+        };
+        let is_signed: bool = session
+            .signed(state)
+            .as_bytes()
+            .ct_eq(text.as_bytes())
+            .into();
+        let logouts = Logouts::named(state, session.token_id).unwrap_or_default();
+        (is_signed && session.expires > now && !logouts.contains(session.expires))
+            .then_some(session)
+    }
+
+    /// The text of the cookie. The key includes the link secret, so that a removed node cannot sign once that is replaced.
+    pub(super) fn signed(self, state: &ClusterState) -> String {
+        let mut key = [0; 64];
+        key[..32].copy_from_slice(&state.tenancy.secret.0);
+        key[32..]
+            .copy_from_slice(&LinkSecret::in_force(state).map_or([0; 32], |secret| secret.current));
+        let unsigned = format!("{PREFIX}{}-{}", self.token_id, self.expires.0);
+        let mut mac = Hmac::<Sha256>::new(&key.into());
+        mac.update(unsigned.as_bytes());
+        format!(
+            "{unsigned}-{}",
+            const_hex::encode(mac.finalize().into_bytes())
+        )
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     #[test]
     fn a_session_is_valid_until_its_end_with_its_signature() {
-        let (secret, now) = ([7; 32], UnixNanos(5 * UnixNanos::PER_SECOND));
-        let session = new_session("1f", &secret, now);
-        assert!(is_session(&session));
-        assert_eq!(read_session(&session, &secret, now), Some("1f"));
-        assert_eq!(read_session(&session, &[8; 32], now), None);
-        let end = now.plus(SESSION_SECONDS * UnixNanos::PER_SECOND);
-        assert_eq!(read_session(&session, &secret, end), None);
-        let other = session.replacen("1f", "2f", 1);
-        assert_eq!(read_session(&other, &secret, now), None);
-        assert_eq!(read_session(&format!("{session}-x"), &secret, now), None);
+        let (state, now) = (ClusterState::default(), UnixNanos(5));
+        let session = Session::new("1f", now);
+        let text = session.signed(&state);
+        assert!(is_session(&text));
+        assert_eq!(Session::read(&text, &state, now), Some(session));
+        let mut other = state.clone();
+        Arc::make_mut(&mut other.tenancy).secret.0 = [8; 32];
+        assert_eq!(Session::read(&text, &other, now), None);
+        assert_eq!(Session::read(&text, &state, session.expires), None);
+        assert_eq!(
+            Session::read(&text.replacen("1f", "2f", 1), &state, now),
+            None
+        );
+        assert_eq!(Session::read(&format!("{text}-x"), &state, now), None);
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use spandrel_actors::directory::restore_settings;
 use spandrel_actors::membership::{NodeStart, settings_dir};
 use spandrel_model::ids::TenantId;
-use spandrel_model::tenancy::{AccessMode, Author};
+use spandrel_model::tenancy::{AccessMode, AccessSetting, Author};
 use spandrel_storage::disk::RealDisk;
 
 use crate::limits::apply;
@@ -29,7 +29,7 @@ async fn a_single_node_gets_its_settings_and_traces_back() {
     .await;
     node.node
         .admin()
-        .set(&Author::default(), &AccessMode::Always)
+        .set(&Author::default(), &AccessSetting::from(AccessMode::Always))
         .await
         .unwrap();
     turn_on(&node.node).await;
@@ -53,7 +53,7 @@ async fn a_single_node_gets_its_settings_and_traces_back() {
         restore_settings(&RealDisk, &dir, false).unwrap();
         node = cluster.test_node(cluster.restart(1).await);
         pass(15).await;
-        assert_eq!(node.node.access("").mode(), AccessMode::Always);
+        assert_eq!(node.node.access("").mode(), AccessMode::Always.into());
         assert_eq!(node.node.tenants().limits().await, limits);
         for trace in 1..=last {
             assert_eq!(node.spans(&shop, trace).await.len(), 1);

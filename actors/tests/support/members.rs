@@ -29,7 +29,6 @@ pub struct Cluster {
     pub dir: TempDir,
     /// The cold stores that all nodes reach.
     pub stores: Arc<MemoryStores>,
-    pub require_join_token: bool,
     pub replication: u8,
     pub bucket_nanos: u64,
     /// Disks of nodes that have their own, with [`RESERVE_BYTES`] as their reserve.
@@ -48,7 +47,6 @@ impl Cluster {
             clock: TestClock::new(),
             dir: TempDir::new().unwrap(),
             stores: Arc::default(),
-            require_join_token: false,
             replication: 3,
             bucket_nanos: super::HOUR,
             disks: BTreeMap::new(),
@@ -75,7 +73,6 @@ impl Cluster {
         NodeOptions {
             start,
             bucket_nanos: self.bucket_nanos,
-            require_join_token: self.require_join_token,
             new_disk_id: number + 100,
             addresses: NodeAddresses {
                 link: address(number),

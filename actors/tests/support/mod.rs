@@ -99,7 +99,6 @@ pub fn options(dir: &Path, policy: &str) -> NodeOptions {
         bucket_nanos: HOUR,
         require_tenant: false,
         start: NodeStart::Found,
-        require_join_token: false,
         join_secret: None,
         seed: ClusterSeed {
             cluster_id: 1,

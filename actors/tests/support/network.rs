@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_link::{
-    Caller, IncomingCall, Link, LinkClass, LinkError, LinkFactory, LinkIdentity, LinkStartError,
-    MAX_LINK_MESSAGE_BYTES, PeerHandler, PeerService, Peers, Reachability,
+    Caller, Credential, IncomingCall, Keys, Link, LinkClass, LinkError, LinkFactory, LinkIdentity,
+    LinkStartError, MAX_LINK_MESSAGE_BYTES, PeerHandler, PeerService, Peers, Reachability,
 };
 use spandrel_model::ids::NodeId;
 use tokio::sync::{oneshot, watch};
@@ -27,6 +28,8 @@ pub struct Network {
     disconnected: Mutex<BTreeSet<String>>,
     /// The addresses whose nodes speak another protocol than the rest.
     pub foreign: Mutex<BTreeSet<String>>,
+    /// Whether a node needs a key to join. Otherwise it counts as a node of the same Unix user.
+    pub needs_keys: AtomicBool,
     /// Recorded requests by service, one of each length, because requests of different kinds differ in length.
     recorded: Mutex<BTreeMap<PeerService, Vec<Bytes>>>,
 }
@@ -37,6 +40,7 @@ const MAX_RECORDED: usize = 64;
 #[derive(Clone)]
 struct Attached {
     identity: LinkIdentity,
+    keys: Arc<dyn Keys>,
     handler: Arc<dyn PeerHandler>,
     /// The addresses that it dials.
     dialled: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -133,6 +137,7 @@ impl LinkFactory for MemoryLinks {
     async fn start(
         &self,
         identity: LinkIdentity,
+        keys: Arc<dyn Keys>,
         handler: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError> {
         let address = self.address.clone();
@@ -141,6 +146,7 @@ impl LinkFactory for MemoryLinks {
             let dialled = Arc::clone(&addresses);
             let attached = Attached {
                 identity,
+                keys: Arc::clone(&keys),
                 handler,
                 dialled,
             };
@@ -154,6 +160,7 @@ impl LinkFactory for MemoryLinks {
             network: Arc::clone(&self.network),
             address,
             identity,
+            keys,
             addresses,
             peers: watch::Sender::new(Arc::default()),
         });
@@ -172,6 +179,7 @@ struct Inner {
     network: Arc<Network>,
     address: String,
     identity: LinkIdentity,
+    keys: Arc<dyn Keys>,
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     peers: watch::Sender<Peers>,
 }
@@ -192,6 +200,22 @@ impl Inner {
         };
         let moved = nodes.iter().find(|(_, peer)| is_peer(peer) && dials(peer));
         moved.map_or(known, |(address, _)| address.clone())
+    }
+
+    /// Who this node is to a peer. Members are checked at each call, but only in a network that needs keys.
+    fn caller_at(&self, peer: &Attached, address: &str) -> Result<Caller, LinkError> {
+        let credential = if self.network.needs_keys.load(Ordering::Relaxed) {
+            let offered = self.keys.offered(address);
+            let mut accepted = peer.keys.accepted().into_iter();
+            let common = accepted.find(|key| offered.iter().any(|own| own.bytes == key.bytes));
+            common.ok_or(LinkError::NoCommonKey)?.credential
+        } else {
+            Credential::LocalToken
+        };
+        Ok(self
+            .identity
+            .node
+            .map_or(Caller::Joining(credential), Caller::Node))
     }
 
     /// Updates the state of all peers: an address may have its node, another one, or none.
@@ -250,11 +274,11 @@ impl Inner {
             return Err(LinkError::Refused { to, reason });
         }
         self.network.record(service, &request);
-        let from = self.identity.node.map_or(Caller::Joining, Caller::Node);
         let is_foreign = |address: &str| self.network.foreign.lock().contains(address);
         if is_foreign(address) != is_foreign(&self.address) {
             return Err(LinkError::OtherProtocol(6));
         }
+        let from = self.caller_at(&peer, address)?;
         let answer = peer.deliver(from, service, class, request);
         let no_answer = |reason: &str| LinkError::NoAnswer {
             to,

@@ -2,7 +2,7 @@
 
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use spandrel_model::tenancy::AccessMode;
+use spandrel_model::tenancy::AccessSetting;
 
 use super::{Client, ClientError};
 use crate::dto::{
@@ -31,7 +31,8 @@ impl Client {
     ///
     /// # Errors
     /// As every call.
-    pub async fn set_access(&self, mode: AccessMode) -> Result<(), ClientError> {
+    pub async fn set_access(&self, mode: impl Into<AccessSetting>) -> Result<(), ClientError> {
+        let mode = mode.into();
         let body = SetAccessRequest {
             mode: mode.to_string(),
         };

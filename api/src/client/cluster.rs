@@ -67,6 +67,17 @@ impl Client {
         Ok(())
     }
 
+    /// Replaces the secret that guards the links between nodes, and revokes all join tokens.
+    ///
+    /// # Errors
+    /// As every call; refused while a member does not answer.
+    pub async fn replace_link_secret(&self) -> Result<(), ClientError> {
+        let DoneResponse {} = self
+            .call::<(), _>(Method::POST, "/v1/admin/nodes/replace-secret", None)
+            .await?;
+        Ok(())
+    }
+
     /// Creates a token that lets nodes join for a day.
     ///
     /// # Errors

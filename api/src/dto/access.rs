@@ -157,7 +157,9 @@ impl From<TokenView> for TokenRow {
         Self {
             id: view.id,
             name: view.name,
-            role: view.role.to_string(),
+            role: view
+                .role
+                .map_or_else(|| "join".to_owned(), |role| role.to_string()),
             tenant: view.tenant.map_or_else(|| "*".to_owned(), Into::into),
             created: Instant(view.created),
             expires: view.expires.map(Instant),

@@ -52,8 +52,7 @@ impl DeletionResponse {
     pub(crate) fn new(tenant: String, view: DeletionView) -> Self {
         let on_nodes = [
             "its spans in the journals, for the recovery window",
-            "its spans in blocks, until each is sealed and written again",
-            "the summaries of its traces, until their blocks expire or move",
+            "its spans and summaries in blocks, until each is sealed and written again",
         ];
         let in_store = match view.archives {
             ArchivesLeft::NoStore => None,

@@ -9,10 +9,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use prost::Message;
 use serde_json::{Value, json};
-use spandrel_model::tenancy::Right;
+use spandrel_model::tenancy::{Permit, Right};
 use tonic::codegen::Service;
 
 use crate::analysis::budget::timed_out;
@@ -116,7 +116,16 @@ fn service_parameter(uri: &Uri) -> Result<String, ApiError> {
     service.ok_or_else(|| ApiError::invalid("service", "the parameter `service` must be given"))
 }
 
-fn probability(ports: &Ports, headers: &HeaderMap, service: &str) -> Result<f64, ApiError> {
+/// A sampler without a permit keeps all traces, and learns nothing about the cluster.
+fn probability(
+    ports: &Ports,
+    permit: Option<&Permit>,
+    headers: &HeaderMap,
+    service: &str,
+) -> Result<f64, ApiError> {
+    if permit.is_none() {
+        return Ok(1.0);
+    }
     let tenant = tenant::from_headers(ports.ingest.as_ref(), headers)?;
     if service.len() > MAX_SAMPLED_SERVICE_BYTES {
         let message = format!("`service` is longer than {MAX_SAMPLED_SERVICE_BYTES} bytes");
@@ -127,10 +136,16 @@ fn probability(ports: &Ports, headers: &HeaderMap, service: &str) -> Result<f64,
 
 async fn ask(
     State(ports): State<Arc<Ports>>,
+    permit: Option<Extension<Permit>>,
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Json<Value>, ApiError> {
-    let probability = probability(&ports, &headers, &service_parameter(&uri)?)?;
+    let probability = probability(
+        &ports,
+        permit.as_deref(),
+        &headers,
+        &service_parameter(&uri)?,
+    )?;
     // Java's sampler fails if `operationSampling` is given without operations.
     Ok(Json(json!({
         "strategyType": "PROBABILISTIC",
@@ -146,9 +161,9 @@ impl SamplingManager for Manager {
         &self,
         request: tonic::Request<SamplingStrategyParameters>,
     ) -> Result<tonic::Response<SamplingStrategyResponse>, tonic::Status> {
-        let (metadata, _, parameters) = request.into_parts();
+        let (metadata, extensions, parameters) = request.into_parts();
         let service = &parameters.service_name;
-        let probability = probability(&self.0, &metadata.into_headers(), service)
+        let probability = probability(&self.0, extensions.get(), &metadata.into_headers(), service)
             .map_err(|error| error.tonic_status())?;
         Ok(tonic::Response::new(SamplingStrategyResponse {
             strategy_type: SamplingStrategyType::Probabilistic.into(),

@@ -6,7 +6,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use spandrel_model::amount::parse_period;
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::tenancy::{AccessMode, NewTokenRequest, Permit, Role};
+use spandrel_model::tenancy::{AccessSetting, NewTokenRequest, Permit, Role};
 
 use super::admin::read_json;
 use super::whole_cluster::names_tenant;
@@ -28,7 +28,7 @@ pub(super) async fn set_access(
     request: Request,
 ) -> Result<Response, ApiError> {
     let body: SetAccessRequest = read_json(request).await?;
-    let mode: AccessMode = body.mode.parse().map_err(|error| wrong("mode", error))?;
+    let mode: AccessSetting = body.mode.parse().map_err(|error| wrong("mode", error))?;
     native.ports.admin.set(&permit.author, &mode).await?;
     Ok(json_response(&DoneResponse {}))
 }

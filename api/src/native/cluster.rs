@@ -58,7 +58,22 @@ pub(super) async fn accept_loss(
     Ok(json_response(&DoneResponse {}))
 }
 
-pub(super) async fn create_join_token(State(native): State<Native>) -> Result<Response, ApiError> {
-    let token = native.ports.admin.create_join_token().await?;
+pub(super) async fn create_join_token(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+) -> Result<Response, ApiError> {
+    let token = native.ports.admin.create_join_token(&permit.author).await?;
     Ok(json_response(&JoinTokenResponse::from(token)))
+}
+
+pub(super) async fn replace_secret(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+) -> Result<Response, ApiError> {
+    native
+        .ports
+        .admin
+        .replace_link_secret(&permit.author)
+        .await?;
+    Ok(json_response(&DoneResponse {}))
 }

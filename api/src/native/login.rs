@@ -13,7 +13,7 @@ use super::{Native, json_response};
 use crate::analysis::budget::timed_out;
 use crate::dto::DoneResponse;
 use crate::limits::{LOGIN_BODY_MS, MAX_LOGIN_BODY_BYTES};
-use crate::server::access::SESSION_COOKIE;
+use crate::server::access::{SESSION_COOKIE, session};
 use crate::server::connection::Encrypted;
 use crate::server::error::ApiError;
 
@@ -46,6 +46,9 @@ pub(super) async fn log_out(
     State(native): State<Native>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
+    if let Some(session) = session(&headers) {
+        native.ports.access.log_out(session).await?;
+    }
     with_cookie(&attributes(&native, &headers, 0))
 }
 

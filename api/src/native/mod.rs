@@ -169,6 +169,11 @@ fn administration() -> Routes<Native> {
             "/v1/admin/tokens/join",
             post(cluster::create_join_token),
         )
+        .add(
+            ADMIN,
+            "/v1/admin/nodes/replace-secret",
+            post(cluster::replace_secret),
+        )
         .add(ADMIN, "/v1/admin/tokens", tokens)
         .add(ADMIN, "/v1/admin/tokens/{id}", delete(access::revoke_token))
         .add(

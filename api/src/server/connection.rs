@@ -35,6 +35,7 @@ use crate::limits::{
     MAX_QUERY_HEADER_BYTES, NARROW_FRAME_BYTES, NARROW_HTTP1_BUFFER_BYTES, NARROW_WINDOW_BYTES,
     SENT_FRAME_BYTES, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES, TCP_KEEPALIVE_S, WIDE_CONNECTIONS,
 };
+use crate::server::access::{OwnUser, is_own_user};
 use crate::server::drain_body::DrainedBody;
 use crate::server::error::ApiError;
 use crate::server::grpc_web;
@@ -264,6 +265,10 @@ async fn serve_connection(
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
     let unsent_bytes = u32::try_from(SENT_FRAME_BYTES).unwrap_or(u32::MAX);
     let _ = SockRef::from(&stream).set_tcp_notsent_lowat(unsent_bytes);
+    let is_own = matches!(service.clients, ClientKind::Query)
+        && stream
+            .local_addr()
+            .is_ok_and(|local| is_own_user(local, peer));
     let opened = tokio::select! {
         opened = open(&service, stream, peer) => opened,
         _ = stopped.changed() => None,
@@ -286,6 +291,9 @@ async fn serve_connection(
         };
         request.extensions_mut().insert(Peer(peer));
         request.extensions_mut().insert(LargestChunk(chunk));
+        if is_own {
+            request.extensions_mut().insert(OwnUser);
+        }
         if is_encrypted {
             request.extensions_mut().insert(Encrypted);
         }

@@ -3,6 +3,7 @@
 //! node (DNS rebinding).
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -32,6 +33,34 @@ pub(crate) fn refuse_cross_site(
 ) -> Router {
     let names = HostNames { listener, names };
     router.layer(middleware::from_fn_with_state(names, check))
+}
+
+/// Marks a request that calls the node by another name than an address, `localhost` or one of its own names.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ForeignName;
+
+/// Marks the requests under a [`ForeignName`]. Whether they need a token for that depends on the access mode.
+pub(crate) fn mark_foreign_names(router: Router, names: &[String]) -> Router {
+    let mark = async |State(names): State<Arc<[String]>>, mut request: Request| {
+        let is_own = match authority(request.uri(), request.headers()) {
+            Some(authority) => is_own_name(&authority.host().to_ascii_lowercase(), &names),
+            None => !request.headers().contains_key(HOST),
+        };
+        if !is_own {
+            request.extensions_mut().insert(ForeignName);
+        }
+        request
+    };
+    router.layer(middleware::map_request_with_state(Arc::from(names), mark))
+}
+
+fn is_own_name(name: &str, names: &[String]) -> bool {
+    cannot_be_rebound(name) || names.iter().any(|own| own == name)
+}
+
+/// Whether a browser has sent the request for a web page.
+pub(crate) fn is_from_page(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site")
 }
 
 async fn check(State(names): State<HostNames>, request: Request, next: Next) -> Response {
@@ -107,7 +136,7 @@ fn check_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
 impl HostNames {
     fn check(&self, authority: &Authority, headers: &HeaderMap) -> Result<(), ApiError> {
         let name = authority.host().to_ascii_lowercase();
-        if cannot_be_rebound(&name) || self.names.contains(&name) {
+        if is_own_name(&name, &self.names) {
             return Ok(());
         }
         // A browser reaches a loopback listener by a name only if that name was made to resolve to 127.0.0.1. Proxies

@@ -12,7 +12,7 @@ use http::{Method, Request};
 use spandrel_api::client::{Client, ClientOptions, Credentials, SearchParameters};
 use spandrel_api::dto::{CreateTokenRequest, SetLimitsRequest};
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::tenancy::{AccessMode, AccessToken, KnownToken, Right, Role};
+use spandrel_model::tenancy::{AccessMode, AccessSetting, AccessToken, KnownToken, Right, Role};
 
 use crate::support::fake_access::FakeAccess;
 use crate::support::{Answer, Fake, Node, send};
@@ -31,7 +31,7 @@ pub fn token(text: &str, role: Role, tenant: Option<&str>) -> KnownToken {
     }
 }
 
-pub async fn node(mode: AccessMode) -> Node {
+pub async fn node(mode: impl Into<AccessSetting>) -> Node {
     let tokens = vec![
         token("ingest-shop", Role::Ingest, Some("shop")),
         token("sampling-shop", Role::Sampling, Some("shop")),
@@ -104,7 +104,13 @@ async fn check_rights(port: SocketAddr, routes: &[(&str, Right)]) {
             let headers = [("x-spandrel-token", token)];
             let headers = if token.is_empty() { &[][..] } else { &headers };
             let statuses = statuses(port, &path, headers).await;
-            let is_given = |right: &Right| *right == Right::Public || given.contains(right);
+            // A sampler without any token is told to keep all traces.
+            let is_anonymous = token.is_empty() && !route.contains("{token}");
+            let is_given = |right: &Right| match right {
+                Right::Public => true,
+                Right::Sample if is_anonymous => true,
+                right => given.contains(right),
+            };
             let found = (
                 statuses.iter().any(|status| *status != 401),
                 statuses.contains(&401),
@@ -155,6 +161,38 @@ async fn a_forwarded_request_is_not_from_this_machine() {
     let admin = &[PROXY, ("x-spandrel-token", "admin")];
     assert_eq!(status("/v1/admin/tokens", admin).await, 200);
     assert_eq!(status("/healthz", &[PROXY]).await, 200);
+}
+
+/// A page whose name resolved to 127.0.0.1 read all traces after it had added `X-Forwarded-For`, and could send spans.
+#[tokio::test]
+async fn by_default_a_foreign_name_needs_a_token() {
+    let node = node(AccessSetting::Owner).await;
+    let (foreign, page) = (
+        ("host", "other.example"),
+        ("origin", "http://other.example"),
+    );
+    let reads = async |headers: &[(&str, &str)]| {
+        let answer = ask(node.http, &Method::GET, "/v1/services", headers).await;
+        answer.status == 200
+    };
+    assert!(reads(&[]).await && reads(&[("host", "localhost:3200")]).await);
+    assert!(!reads(&[foreign]).await);
+    assert!(!reads(&[foreign, ("x-forwarded-for", "127.0.0.1")]).await);
+    assert!(!reads(&[("x-forwarded-for", "127.0.0.1")]).await);
+    assert!(reads(&[foreign, ("x-spandrel-token", "read-shop")]).await);
+    assert_eq!(
+        ask(node.http, &Method::GET, "/healthz", &[foreign])
+            .await
+            .status,
+        200
+    );
+
+    let kind = ("content-type", "application/x-protobuf");
+    let sends = async |headers: &[(&str, &str)]| node.export(headers, "").await.status == 200;
+    assert!(sends(&[kind, foreign]).await);
+    assert!(!sends(&[kind, foreign, page]).await);
+    assert!(!sends(&[kind, foreign, ("sec-fetch-site", "same-origin")]).await);
+    assert!(!sends(&[kind, ("x-forwarded-for", "10.0.0.9")]).await);
 }
 
 /// Browsers send `Origin`, and a page can add any header or cookie for its own host.

@@ -389,8 +389,8 @@ async fn a_policy_may_have_a_bom_and_odd_spaces() {
 }
 
 #[tokio::test]
-async fn status_and_policy_are_readable_by_all() {
-    let node = Node::start(Fake::default()).await;
+async fn status_and_policy_are_readable_by_all_in_an_open_cluster() {
+    let node = crate::access::node(spandrel_model::tenancy::AccessMode::Open).await;
     let from_elsewhere = |request: http::request::Builder| {
         request
             .header("host", "traces.example")

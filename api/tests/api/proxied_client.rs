@@ -193,9 +193,9 @@ async fn every_kind_of_call_passes_a_proxy() {
 async fn grpc_web_needs_the_same_rights_and_is_refused_to_other_sites() {
     let node = crate::access::node(AccessMode::Always).await;
     let proxy = Proxy::start(Front::Plain, "/traces", node.http).await;
-    for token in [None, Some("ingest-shop")] {
+    for (token, code) in [(None, "token_required"), (Some("ingest-shop"), "refused")] {
         let refused = proxy.client("/traces", token).await.trace(KEPT).await;
-        assert_eq!(refused.unwrap_err().refusal().unwrap().code, "refused");
+        assert_eq!(refused.unwrap_err().refusal().unwrap().code, code);
     }
     let reader = proxy.client("/traces", Some("read-all")).await;
     reader.trace(KEPT).await.unwrap();

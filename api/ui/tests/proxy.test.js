@@ -92,7 +92,7 @@ describe("two teams behind nginx", { skip }, () => {
     const trace = `/v1/traces/${order.traceId}`;
     const reads = ["/v1/traces/search", trace, `/api/v2/traces/${order.traceId}`, "/v1/services"];
     reads.push("/v1/session", "/v1/tenant?tenant=shop", "/v1/cluster", "/v1/status", "/metrics");
-    reads.push("/v1/admin/policy", "/v1/admin/tokens", "/v1/admin/rules", "/sampling?service=a");
+    reads.push("/v1/admin/policy", "/v1/admin/tokens", "/v1/admin/rules");
     const answers = [
       ...reads.map((path) => ["GET", path]),
       ["POST", "/v1/traces", request([invoice])],
@@ -234,9 +234,10 @@ describe("two teams behind nginx", { skip }, () => {
     assert.match(await proxy.command("query search", billing.read), /api-gateway/);
   });
 
-  test("a sampler without a token is answered once its service is listed", async () => {
-    assert.equal(await proxy.askAsSampler("cart"), "16");
+  test("a sampler without a token keeps all traces until its service is listed", async () => {
+    await proxy.command("sampling set --tenant shop --probability 0.25", proxy.tokens.admin);
+    assert.equal(await proxy.askAsSampler("cart"), 1);
     await proxy.command("sampling allow --tenant shop --service cart", proxy.tokens.admin);
-    assert.equal(await proxy.askAsSampler("cart"), "0");
+    assert.equal(await proxy.askAsSampler("cart"), 0.25);
   });
 });

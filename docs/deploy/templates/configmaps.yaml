@@ -25,7 +25,7 @@ data:
   {{- end }}
   SPANDREL_ACCESS: {{ .Values.founding.access | quote }}
   {{- with .Values.settings.retention }}
-  SPANDREL_RETENTION: {{ quote . }}
+  SPANDREL_FIRST_RETENTION: {{ quote . }}
   {{- end }}
 ---
 apiVersion: v1

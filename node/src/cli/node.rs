@@ -97,6 +97,8 @@ pub enum ClusterCommand {
     /// Certificates for the links between nodes
     #[command(subcommand)]
     Ca(AuthorityCommand),
+    /// Replace the secret that guards the links between nodes, as after a node was removed; also ends join tokens and logins
+    ReplaceSecret(ClientArgs),
 }
 
 /// `spandrel cluster ca`.
@@ -158,7 +160,7 @@ pub struct JoinArgs {
     /// Link addresses of members, as host:port; asked in turn
     #[arg(required = true, value_name = "ADDRESS")]
     pub addresses: Vec<String>,
-    /// The token of `spandrel token create --join`: required when the members listen beyond loopback
+    /// The token of `spandrel token create --join`: required unless the node has the join secret, or the member runs on this machine as the same user
     #[arg(
         long,
         env = "SPANDREL_JOIN_TOKEN",

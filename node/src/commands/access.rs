@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use spandrel_api::dto::{AccessResponse, AuditResponse};
 use spandrel_api::time::format_second;
-use spandrel_model::tenancy::AccessMode;
+use spandrel_model::tenancy::{AccessMode, AccessSetting};
 
 use super::scope::{LISTS_ALL, Scope};
 use super::{answer, connect};
@@ -17,10 +17,11 @@ const REMOTE_LEAVES_OPEN: &str = "every program on a node's machine is still an 
 pub enum AccessCommand {
     /// Show whether requests need a token, and who came without one in the last hour
     Show(ClientArgs),
-    /// Change which requests need a token: none (open), those from other machines (remote), or all (always)
+    /// Change which requests need a token
     Set {
-        /// open, remote or always
-        mode: AccessMode,
+        /// always; owner (not the node's Unix user, nor spans from its machine); open-ingest (as owner, nor any spans);
+        /// remote (only other machines); or open
+        mode: AccessSetting,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -62,13 +63,21 @@ pub async fn run(command: AccessCommand) -> anyhow::Result<()> {
         }
         AccessCommand::Set { mode, client } => {
             connect(&client).await?.set_access(mode).await?;
-            if mode == AccessMode::Remote {
+            if mode == AccessMode::Remote.into() {
                 eprintln!("warning: {REMOTE_LEAVES_OPEN}");
             }
             let needs = match mode {
-                AccessMode::Open => "no request needs a token",
-                AccessMode::Remote => "requests from other machines need a token",
-                AccessMode::Always => {
+                AccessSetting::Owner => {
+                    "requests need a token, except those of the node's Unix user and spans from its machine"
+                }
+                AccessSetting::OpenIngest => {
+                    "requests need a token, except those of the node's Unix user and spans from anywhere"
+                }
+                AccessSetting::Chosen(AccessMode::Open) => "no request needs a token",
+                AccessSetting::Chosen(AccessMode::Remote) => {
+                    "requests from other machines need a token"
+                }
+                AccessSetting::Chosen(AccessMode::Always) => {
                     "all requests need a token; commands on a node's machine find one themselves, if they run as the node's user or with sudo"
                 }
             };

@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 
+use super::{answer, connect};
 use crate::authority::{Authority, CertificateFiles};
 use crate::cli::{AuthorityCommand, ClusterCommand};
 
@@ -9,8 +10,18 @@ use crate::cli::{AuthorityCommand, ClusterCommand};
 ///
 /// # Errors
 /// A message with advice.
-pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
-    let ClusterCommand::Ca(command) = command;
+pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
+    match command {
+        ClusterCommand::Ca(command) => run_authority(command),
+        ClusterCommand::ReplaceSecret(client) => {
+            connect(&client).await?.replace_link_secret().await?;
+            let text = "the links have a new secret; join tokens are revoked, and browsers log in again\nif the nodes have a --join-secret-file, replace that too: it still admits a node\n";
+            answer(&client, &serde_json::json!({}), text)
+        }
+    }
+}
+
+fn run_authority(command: AuthorityCommand) -> anyhow::Result<()> {
     match command {
         AuthorityCommand::Init { dir } => {
             Authority::create(&dir, today())?;

@@ -138,7 +138,7 @@ impl Command {
             | Self::Import(_)
             | Self::Erase(_)
             | Self::Demo(_)
-            | Self::Cluster(_)
+            | Self::Cluster(cli::ClusterCommand::Ca(_))
             | Self::Config(_)
             | Self::Completions { .. } => Scope::AsGiven,
             Self::Policy(command) => command.scope(),
@@ -154,6 +154,9 @@ impl Command {
             Self::Access(command) => command.scope(),
             Self::SignIn(command) => command.scope(),
             Self::Links(command) => command.scope(),
+            Self::Cluster(cli::ClusterCommand::ReplaceSecret(client)) => {
+                Scope::Cluster(scope::NO_TENANT, client)
+            }
             Self::Audit(args) => Scope::Cluster(LISTS_ALL, &mut args.client),
         }
     }
@@ -171,7 +174,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         Command::Explain(args) => return explain::run(args).await,
         Command::Doctor(args) => return doctor::run(args).await,
         Command::Node(command) => node::run(command, clock).await,
-        Command::Cluster(command) => cluster::run(command),
+        Command::Cluster(command) => cluster::run(command).await,
         Command::Query(command) => query::run(command).await,
         Command::Export(args) => transfer::export::run(args).await,
         Command::Import(args) => transfer::import::run(args).await,

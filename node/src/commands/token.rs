@@ -37,7 +37,7 @@ pub enum TokenCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List the tokens of clients, with their last use
+    /// List the tokens, also those for joining, with their last use
     List(ClientArgs),
     /// Make a token invalid, on all nodes within a second
     Revoke {
@@ -147,7 +147,7 @@ async fn create_join(client: &ClientArgs) -> anyhow::Result<()> {
 
 fn join_advice(token: &JoinTokenResponse) -> String {
     format!(
-        "any number of nodes can join with it until {}: `SPANDREL_JOIN_TOKEN=... spandrel node join ADDRESS`. It is shown this once.",
+        "any number of nodes can join with it until {}: `SPANDREL_JOIN_TOKEN=... spandrel node join ADDRESS`. It is shown this once; `spandrel token list` has its id for `spandrel token revoke`.",
         format_instant(token.expires.0)
     )
 }
@@ -164,14 +164,18 @@ fn render(tokens: &[TokenRow], now: UnixNanos) -> String {
             }
             expires => format_second(expires),
         });
-        let last_used = token.last_used.map(|at| format_second(at.0));
+        let last_used = match token.last_used {
+            Some(at) => format_second(at.0),
+            None if token.role == "join" => "see `spandrel audit`".to_owned(),
+            None => "not since the nodes started".to_owned(),
+        };
         vec![
             token.id.clone(),
             token.name.clone(),
             token.role.clone(),
             token.tenant.clone(),
             expires.unwrap_or_else(|| "never".to_owned()),
-            last_used.unwrap_or_else(|| "not since the nodes started".to_owned()),
+            last_used,
         ]
     });
     let head = ["id", "name", "role", "tenant", "expires", "last used"];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use spandrel_api::{CorsOrigin, PublicPath};
 use spandrel_model::amount::{format_period, format_size};
-use spandrel_model::tenancy::AccessMode;
+use spandrel_model::tenancy::AccessSetting;
 
 use super::NodeSettings;
 use crate::host_port::HostPort;
@@ -54,7 +54,7 @@ pub struct NodeStartOptions {
     /// The zone of this node; may be empty.
     pub zone: String,
     /// Which requests need a token in a new cluster.
-    pub access: AccessMode,
+    pub access: AccessSetting,
     /// Whether to refuse requests without a tenant.
     pub require_tenant: bool,
     /// Limit on the size of an OTLP request in bytes, compressed and decompressed.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use serde::{Deserialize, Serialize};
-use spandrel_model::tenancy::AccessMode;
+use spandrel_model::tenancy::AccessSetting;
 use spandrel_model::yaml::error_message;
 
 use super::ConfigError;
@@ -39,8 +39,8 @@ pub struct NodeSettings {
     /// address]
     #[arg(long, env = "SPANDREL_ADVERTISE_ADDR", value_name = "ADDRESS")]
     pub advertise_addr: Option<String>,
-    /// Directory with ca.pem, node.pem and node.key for mutual TLS between nodes, as `spandrel cluster ca issue` writes
-    /// them [default: no TLS]
+    /// Directory with ca.pem, node.pem and node.key that nodes must also show each other, as `spandrel cluster ca issue`
+    /// writes them [default: none; links are encrypted anyway]
     #[arg(long, env = "SPANDREL_LINK_TLS_DIR", value_name = "DIRECTORY", value_parser = user_path())]
     #[serde(deserialize_with = "user_path::deserialize")]
     pub link_tls_dir: Option<PathBuf>,
@@ -99,10 +99,9 @@ pub struct NodeSettings {
     /// Zone of this node; replicas are spread over zones, and metrics have it as a label
     #[arg(long, env = "SPANDREL_ZONE", value_name = "NAME")]
     pub zone: Option<String>,
-    /// Which requests need a token: none (open), those from other machines (remote), or all (always); for a new
-    /// cluster only [default: open]
+    /// Which requests need a token, as in `spandrel access set`; for a new cluster only [default: owner]
     #[arg(long, env = "SPANDREL_ACCESS", value_name = "MODE")]
-    pub access: Option<AccessMode>,
+    pub access: Option<AccessSetting>,
     /// Refuse requests that name no tenant, instead of using the tenant `default`
     #[arg(
         long, env = "SPANDREL_REQUIRE_TENANT", num_args = 0..=1, default_missing_value = "true",

@@ -2,7 +2,8 @@
 //! the data, so nobody is locked out of a node by its access mode.
 //!
 //! Scripts read it from `local.token` in the data directory. Commands read `local.json`, which also says where the node
-//! listens, and which the node keeps locked while it does: they send the token nowhere else.
+//! listens, and which the node keeps locked while it does: they send the token nowhere else. A node that joins
+//! proves that it knows the token.
 
 mod destination;
 mod search;
@@ -20,7 +21,9 @@ use socket2::SockRef;
 use spandrel_model::tenancy::LOCAL_TOKEN_PREFIX;
 use tokio::net::TcpListener;
 
-pub(crate) use search::find;
+use crate::config::NodeStartOptions;
+
+pub(crate) use search::{find, of_member};
 
 const TOKEN_FILE: &str = "local.token";
 const NODE_FILE: &str = "local.json";
@@ -33,6 +36,9 @@ struct LocalNode {
     token: String,
     /// The addresses of its listeners.
     listeners: Vec<SocketAddr>,
+    /// The address of its links, and the address that it advertises for them.
+    #[serde(default)]
+    links: Vec<String>,
     /// The network in which these addresses are those of the node: see [`own_network`].
     network: String,
 }
@@ -50,14 +56,19 @@ impl LocalToken {
     /// # Errors
     /// The files cannot be written.
     pub(crate) fn create(
-        data_dir: &Path,
+        options: &NodeStartOptions,
         listeners: &[&TcpListener],
         random: [u8; 32],
     ) -> anyhow::Result<Self> {
+        let data_dir = &options.data_dir;
         user_nodes::forget_stopped();
         let node = LocalNode {
             token: format!("{LOCAL_TOKEN_PREFIX}{}", const_hex::encode(random)),
             listeners: addresses(listeners).context("the address of a listener is unknown")?,
+            links: vec![
+                options.link_addr.to_string(),
+                options.advertise_addr.to_string(),
+            ],
             network: own_network(),
         };
         let write = |name: &str, text: &str| {
@@ -149,11 +160,16 @@ mod tests {
     fn each_start_writes_another_token_for_the_owner_only() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
+        let settings = crate::config::NodeSettings {
+            data_dir: Some(path.to_owned()),
+            ..Default::default()
+        };
+        let options = settings.resolve().unwrap();
         let running = || LocalNode::running_on(path).map(|node| node.token);
         let mut tokens = Vec::new();
         for random in [[1; 32], [2; 32]] {
             assert_eq!(running(), None);
-            let local = LocalToken::create(path, &[], random).unwrap();
+            let local = LocalToken::create(&options, &[], random).unwrap();
             assert_eq!(running().as_deref(), Some(local.token()));
             let for_scripts = std::fs::read_to_string(path.join(TOKEN_FILE)).unwrap();
             assert_eq!(for_scripts.trim(), local.token());

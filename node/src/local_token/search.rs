@@ -20,12 +20,7 @@ pub(crate) fn find(named: Option<&Path>, addr: &str) -> Option<Found> {
     // A named directory may be that of a container which publishes its ports.
     let named = named.and_then(LocalNode::running_on);
     let is_named = named.is_some();
-    let directories = USUAL_DIRECTORIES.into_iter().map(PathBuf::from);
-    let directories = directories.chain(user_nodes::links());
-    let network = own_network();
-    let others = directories.filter_map(|directory| LocalNode::running_on(&directory));
-    let others = others.filter(|node| node.network == network);
-    let nodes: Vec<LocalNode> = named.into_iter().chain(others).collect();
+    let nodes: Vec<LocalNode> = named.into_iter().chain(own_nodes()).collect();
     if nodes.is_empty() {
         return None;
     }
@@ -42,4 +37,27 @@ pub(crate) fn find(named: Option<&Path>, addr: &str) -> Option<Found> {
         );
     }
     found
+}
+
+/// The token of the node whose links are at `address`, if this user can read it.
+pub(crate) fn of_member(address: &str) -> Option<String> {
+    let port = address.rsplit(':').next();
+    // The token is never sent, so it does no harm to try it on another machine that has the same port.
+    let has_port = |node: &LocalNode| {
+        node.links
+            .iter()
+            .any(|link| link.rsplit(':').next() == port)
+    };
+    let nodes = own_nodes().filter(has_port);
+    let best = nodes.max_by_key(|node| node.links.iter().any(|link| link == address));
+    best.map(|node| node.token)
+}
+
+/// The nodes in the usual directories and those of this user, as far as they run in this network.
+fn own_nodes() -> impl Iterator<Item = LocalNode> {
+    let directories = USUAL_DIRECTORIES.into_iter().map(PathBuf::from);
+    let directories = directories.chain(user_nodes::links());
+    let network = own_network();
+    let nodes = directories.filter_map(|directory| LocalNode::running_on(&directory));
+    nodes.filter(move |node| node.network == network)
 }

@@ -98,7 +98,7 @@ pub enum Command {
         /// Buckets before this one.
         before: Bucket,
     },
-    /// Adds a join token, and removes those that have expired by `now`.
+    /// Adds a join token, and removes those that have expired by `now`. Only stored logs have it: join tokens are documents.
     AddJoinToken {
         /// The token's hash and its end.
         token: JoinToken,
@@ -130,7 +130,10 @@ impl Command {
     #[must_use]
     pub fn changes_placement(&self) -> bool {
         if let Self::Change(change) = self {
-            return matches!(change.action, Action::SetReplication(_));
+            return matches!(
+                change.action,
+                Action::SetReplication(_) | Action::AdmitNode { .. }
+            );
         }
         matches!(
             self,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spandrel_model::ids::{TenantId, UnixNanos};
 
+use super::NodeAddresses;
 use super::settings::{AttributesChange, PolicyChange, ReplicationChange, RetentionChange};
 
 /// The documents, and the record of changes. Empty until the first [`Change`].
@@ -160,4 +161,13 @@ pub enum Action {
     },
     /// Changes the number of replicas.
     SetReplication(ReplicationChange),
+    /// Makes a node a member, as [`Command::AdmitNode`](super::Command::AdmitNode) does without a record.
+    AdmitNode {
+        /// Random id of its data directory.
+        disk_id: u64,
+        /// Its addresses.
+        addresses: NodeAddresses,
+        /// Its zone.
+        zone: String,
+    },
 }

@@ -1,4 +1,4 @@
-//! Join tokens.
+//! Join tokens as stored logs and snapshots have them. They admit no node.
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::ids::UnixNanos;

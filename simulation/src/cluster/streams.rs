@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use spandrel_link::{
-    Hub, HubOptions, Incoming, Link, LinkFactory, LinkIdentity, LinkStartError, LinkStream,
+    Hub, HubOptions, Incoming, Keys, Link, LinkFactory, LinkIdentity, LinkStartError, LinkStream,
     NodeIdentity, PeerHandler, Streams,
 };
 use tokio::io::DuplexStream;
@@ -40,6 +40,7 @@ impl LinkFactory for SimulatedLinks {
     async fn start(
         &self,
         identity: LinkIdentity,
+        keys: Arc<dyn Keys>,
         handler: Arc<dyn PeerHandler>,
     ) -> Result<Arc<dyn Link>, LinkStartError> {
         let refused = |reason: String| LinkStartError { reason };
@@ -56,6 +57,7 @@ impl LinkFactory for SimulatedLinks {
                 kernel: self.kernel.clone(),
                 accepted: Mutex::new(accepted),
             }),
+            keys,
             seed: self.seed,
             halt: Arc::clone(&self.halt),
         };
@@ -74,6 +76,7 @@ fn stream(stream: DuplexStream, peer: String) -> LinkStream {
     LinkStream {
         reader: Box::new(reader),
         writer: Box::new(writer),
+        binding: [0; 32],
         certificate: None,
         peer,
     }

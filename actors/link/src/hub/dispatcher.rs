@@ -136,7 +136,7 @@ impl Dispatcher {
             return Err((CallRefusal::Ended, reply));
         }
         let from = session.caller();
-        if from == Caller::Joining && service != PeerService::Membership {
+        if matches!(from, Caller::Joining(_)) && service != PeerService::Membership {
             return Err((CallRefusal::Joining, reply));
         }
         let Some(received) = session.receive(payload.len()) else {

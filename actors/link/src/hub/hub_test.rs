@@ -8,16 +8,19 @@ use spandrel_model::ids::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
+use crate::keys::Side;
 use crate::limits::{
     LINK_BULK_CREDIT_BYTES, LINK_CONTROL_CALL_BYTES, LINK_CONTROL_CREDIT_BYTES, LINK_PING_MS,
 };
 use crate::protocol::envelope::HEADER_BYTES;
 use crate::protocol::hello::{Hello, HelloAnswer, Purpose, Token};
 use crate::testing::{
-    CLUSTER, Flow, MemoryNetwork, TestNode, connect_peers, host, identity, until,
+    CLUSTER, Flow, LINK_SECRET, MemoryNetwork, TestNode, connect_peers, host, identity, until,
     wait_until_connected,
 };
-use crate::{Caller, Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, PROTOCOL, PeerService};
+use crate::{
+    Caller, Credential, Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, PROTOCOL, PeerService,
+};
 
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Less time than it takes to close the session of a silent peer.
@@ -376,6 +379,7 @@ async fn another_protocol_is_refused_with_advice() {
         token: Token([1; 16]),
         gateway: 1,
         address: host(3),
+        proofs: Vec::new(),
     };
     let mut stream = network.host(&host(3)).raw(&host(1)).await;
     let mut bytes = hello.encode();
@@ -414,6 +418,7 @@ async fn a_malformed_frame_ends_its_bulk_session() {
             token: Token([1; 16]),
             gateway: 1,
             address: host(3),
+            proofs: vec![LINK_SECRET.prove(Side::Dialling, &[0; 32])],
         };
         let mut stream = streams.raw(&host(1)).await;
         stream.write_all(&hello.encode()).await.unwrap();
@@ -446,7 +451,7 @@ async fn a_joining_node_may_only_ask_to_join() {
     }
     let response = tokio::spawn(call(PeerService::Membership));
     let call = one.next_call().await;
-    assert_eq!(call.from, Caller::Joining);
+    assert_eq!(call.from, Caller::Joining(Credential::LinkSecret));
     call.reply.send(Ok("you are 3".into())).unwrap();
     assert_eq!(response.await.unwrap().unwrap(), "you are 3");
 

@@ -35,11 +35,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::session::{Failure, Session};
 use super::{Link, LinkClass, LinkError, MAX_LINK_MESSAGE_BYTES, PeerHandler, PeerService, Peers};
 use crate::limits::{LINK_END_MS, LINK_PING_MS, LINK_REDIAL_MIN_MS};
-use crate::meters;
 use crate::protocol::hello::Purpose;
 use crate::session::connector::{ConnectError, Connector};
 use crate::session::supervisor::Root;
 use crate::transport::streams::Streams;
+use crate::{Keys, meters};
 use dialler::keep_connected;
 use dispatcher::Dispatcher;
 use gateway::Gateway;
@@ -57,6 +57,8 @@ pub struct HubOptions {
     pub advertised: String,
     /// Opens and accepts the connections.
     pub streams: Arc<dyn Streams>,
+    /// The secrets that both sides of each connection prove.
+    pub keys: Arc<dyn Keys>,
     /// Random bytes from the operating system, for session tokens and the jitter of reconnects.
     pub seed: [u8; 32],
     /// Stops the process; called when a part of the Hub panicked.
@@ -125,6 +127,7 @@ impl Hub {
             let connector = Arc::new(Connector {
                 dispatcher,
                 streams: Mutex::new(Some(options.streams)),
+                keys: options.keys,
                 root,
                 gateway: gateway.get_id().pid(),
                 address: options.advertised,
@@ -247,6 +250,7 @@ impl Link for Hub {
             Ok(Err(ConnectError::OtherProtocol(theirs))) => {
                 return Err(LinkError::OtherProtocol(theirs));
             }
+            Ok(Err(ConnectError::NoCommonKey)) => return Err(LinkError::NoCommonKey),
             Err(_) => {
                 let reason = format!("no session within {} ms", deadline.as_millis());
                 return Err(LinkError::Unreachable { to, reason });

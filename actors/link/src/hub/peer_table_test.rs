@@ -32,6 +32,7 @@ fn begun(peer_table: &mut PeerTable, boot: u64, by_lower: bool, sequence: u64) -
     token[1] = u8::from(by_lower);
     token[2] = u8::try_from(sequence).unwrap();
     let facts = SessionFacts {
+        credential: crate::Credential::LinkSecret,
         purpose: Purpose::Member(LinkClass::Control),
         peer: Some(PEER),
         boot,

@@ -13,6 +13,7 @@ use super::codec_oracle::{
 };
 use super::envelope::{Answer, CallKind, Header};
 use super::hello::{Accepted, Hello, HelloAnswer, Purpose, Token};
+use crate::keys::Proof;
 use crate::limits::MAX_LINK_REASON_BYTES;
 use crate::{LinkClass, PeerService};
 
@@ -27,17 +28,19 @@ fn example() -> Hello {
         token: Token([5; 16]),
         gateway: 6,
         address: "a:1".to_owned(),
+        proofs: vec![Proof([8; 32])],
     }
 }
 
 #[test]
 fn bytes_of_a_hello_are_stable() {
-    let mut expected = b"SPANLINK\x07\0\x07\0\x46\0\x02".to_vec();
+    let mut expected = b"SPANLINK\x07\0\x07\0\x66\0\x02".to_vec();
     for number in [0xC1_u64, 2, 1, 3, 4, 6] {
         expected.extend_from_slice(&number.to_le_bytes());
     }
     expected.extend_from_slice(&[5; 16]);
     expected.extend_from_slice(b"\x03\0a:1");
+    expected.extend_from_slice(&[8; 32]);
     assert_eq!(example().encode(), expected);
 }
 
@@ -100,12 +103,13 @@ prop_compose! {
         purpose in purpose(),
         numbers in any::<[u64; 6]>(),
         token in any::<[u8; 16]>(),
+        proofs in prop::collection::vec(any::<[u8; 32]>().prop_map(Proof), 0..=crate::limits::MAX_LINK_PROOFS),
         address in "[a-z.]{0,200}:[0-9]{1,5}",
     ) -> Hello {
         let [cluster_id, node, to, boot, sequence, gateway] = numbers;
         let id = |number: u64| (!number.is_multiple_of(3)).then_some(NodeId(number));
         let (node, to, token) = (id(node), id(to), Token(token));
-        Hello { purpose, cluster_id, node, to, boot, sequence, token, gateway, address }
+        Hello { purpose, cluster_id, node, to, boot, sequence, token, gateway, address, proofs }
     }
 }
 
@@ -118,8 +122,8 @@ proptest! {
     #[test]
     fn hello_answers_round_trip(numbers in any::<[u64; 4]>(), token in any::<[u8; 16]>(), reason in ".{0,100}") {
         let [cluster_id, node, boot, gateway] = numbers;
-        let accepted = Accepted { cluster_id, node: NodeId(node), boot, gateway, token: Token(token) };
-        for answer in [HelloAnswer::Accepted(accepted), HelloAnswer::Refused { reason }] {
+        let accepted = Accepted { cluster_id, node: NodeId(node), boot, gateway, token: Token(token), proof: Proof([token[0]; 32]) };
+        for answer in [HelloAnswer::Accepted(accepted), HelloAnswer::NoCommonKey, HelloAnswer::Refused { reason }] {
             prop_assert_eq!(read_answer(&answer.encode()).unwrap(), answer);
         }
     }
@@ -162,6 +166,7 @@ proptest! {
             boot: hello.boot,
             gateway: hello.gateway,
             token: hello.token,
+            proof: Proof([status; 32]),
         };
         for answer in [HelloAnswer::Accepted(accepted), HelloAnswer::Refused { reason: reason.clone() }] {
             check_answer(&damaged(answer.encode()));

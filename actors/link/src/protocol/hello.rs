@@ -3,10 +3,9 @@
 //! the bytes.
 //!
 //! ractor_cluster does not tell a receiving actor which session a message came from, and its cookie proves no identity.
-//! So each side issues a random token per session, and every call carries the receiver's token. Without TLS the tokens
-//! cross the network in the clear.
+//! So each side issues a random token per session, and every call carries the receiver's token.
 //!
-//! A node that was removed from the cluster is refused. An unknown node is accepted if cluster and certificate match:
+//! A node that was removed from the cluster is refused. An unknown node is accepted if it proves the link secret:
 //! this node may have been away and not know the current leaders. Each service checks the permissions of its callers.
 
 use std::io;
@@ -15,7 +14,8 @@ use spandrel_model::ids::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::LinkClass;
-use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_REASON_BYTES};
+use crate::keys::Proof;
+use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_PROOFS, MAX_LINK_REASON_BYTES};
 
 /// The protocol between nodes. Nodes form a cluster only if they speak the same one. Any change of a message or of its
 /// meaning needs the next number, and so does an incompatible ractor_cluster.
@@ -26,15 +26,12 @@ pub const OTHER_PROTOCOL_ADVICE: &str = "stop all nodes, then start the new prog
 const MAGIC: [u8; 8] = *b"SPANLINK";
 /// Bytes before the body: magic, the protocol twice, the length of the body. No protocol may change them.
 const PREFIX_BYTES: usize = 14;
-/// Bytes of a hello's body without the address.
-const HELLO_BYTES: usize = 67;
-/// Bytes of the body of an accepting response.
-const ACCEPTED_BYTES: usize = 49;
 /// Longest accepted body in bytes.
 const MAX_BODY_BYTES: usize = 1_024;
 
 const STATUS_ACCEPTED: u8 = 0;
 const STATUS_REFUSED: u8 = 1;
+const STATUS_NO_COMMON_KEY: u8 = 2;
 
 /// Identifies a session at the side that issued it. A secret: its holder can send calls in the session's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +99,8 @@ pub(crate) struct Hello {
     pub(crate) gateway: u64,
     /// The address that the sender advertises.
     pub(crate) address: String,
+    /// A proof for each key that the sender offers.
+    pub(crate) proofs: Vec<Proof>,
 }
 
 /// The response to a hello.
@@ -114,6 +113,8 @@ pub(crate) enum HelloAnswer {
         /// The reason, for people.
         reason: String,
     },
+    /// The connection is closed, because the hello has proved no key that this side accepts.
+    NoCommonKey,
 }
 
 /// The accepting side of a new session.
@@ -126,16 +127,19 @@ pub(crate) struct Accepted {
     pub(crate) token: Token,
     /// Actor id of this side's gateway.
     pub(crate) gateway: u64,
+    /// The proof of the key that this side has accepted.
+    pub(crate) proof: Proof,
 }
 
 /// The other side speaks this protocol, so the rest of its message cannot be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it speaks protocol {0}")]
 pub(crate) struct OtherProtocol(pub(crate) u16);
 
 impl Hello {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let address = truncate(&self.address, MAX_LINK_ADDRESS_BYTES);
-        let mut body = Vec::with_capacity(HELLO_BYTES + address.len());
+        let mut body = Vec::new();
         body.push(self.purpose.number());
         let id = |node: Option<NodeId>| node.map_or(0, |node| node.0);
         for number in [
@@ -151,6 +155,7 @@ impl Hello {
         body.extend_from_slice(&self.token.0);
         body.extend_from_slice(&length(address.len()));
         body.extend_from_slice(address.as_bytes());
+        body.extend(self.proofs.iter().flat_map(|proof| proof.0));
         frame(&body)
     }
 
@@ -176,13 +181,19 @@ impl Hello {
                 bytes @ ..=MAX_LINK_ADDRESS_BYTES => rest.text(bytes)?,
                 _ => return Err(malformed("an address that is too long")),
             },
+            proofs: match rest.0.as_chunks() {
+                (proofs, []) if proofs.len() <= MAX_LINK_PROOFS => {
+                    proofs.iter().copied().map(Proof).collect()
+                }
+                _ => return Err(malformed("proofs that are too many or cut")),
+            },
         })
     }
 }
 
 impl HelloAnswer {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(ACCEPTED_BYTES);
+        let mut body = Vec::new();
         match self {
             Self::Accepted(accepted) => {
                 body.push(STATUS_ACCEPTED);
@@ -195,7 +206,9 @@ impl HelloAnswer {
                     body.extend_from_slice(&number.to_le_bytes());
                 }
                 body.extend_from_slice(&accepted.token.0);
+                body.extend_from_slice(&accepted.proof.0);
             }
+            Self::NoCommonKey => body.push(STATUS_NO_COMMON_KEY),
             Self::Refused { reason } => {
                 body.push(STATUS_REFUSED);
                 body.extend_from_slice(truncate(reason, MAX_LINK_REASON_BYTES).as_bytes());
@@ -218,13 +231,23 @@ impl HelloAnswer {
                 boot: rest.number()?,
                 gateway: rest.number()?,
                 token: Token(rest.take()?),
+                proof: Proof(rest.take()?),
             })),
+            STATUS_NO_COMMON_KEY => Ok(Self::NoCommonKey),
             STATUS_REFUSED => Ok(Self::Refused {
                 reason: rest.text(rest.0.len())?,
             }),
             _ => Err(malformed("a status that is not known")),
         }
     }
+}
+
+/// Sends a message without a body, and returns the protocol of the answer if that is another.
+pub(crate) async fn ask_protocol(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> Option<OtherProtocol> {
+    write_message(stream, &frame(&[])).await.ok()?;
+    read_frame(stream, |_| Ok(())).await.ok()?.err()
 }
 
 pub(crate) async fn write_message(

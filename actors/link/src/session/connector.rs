@@ -23,7 +23,8 @@ use super::supervisor::{RootMessage, SessionSupervisor, SupervisorArguments};
 use super::{Session, SessionFacts};
 use crate::hub::dispatcher::Dispatcher;
 use crate::hub::peer_table::NodeIdentity;
-use crate::limits::{LINK_END_MS, LINK_HANDSHAKE_MS, MAX_LINK_UNVERIFIED};
+use crate::keys::{Credential, Key, Keys, Side};
+use crate::limits::{LINK_END_MS, LINK_HANDSHAKE_MS, MAX_LINK_PROOFS, MAX_LINK_UNVERIFIED};
 use crate::protocol::hello::{
     Accepted, Hello, HelloAnswer, OtherProtocol, Purpose, Token, write_message,
 };
@@ -38,6 +39,7 @@ pub(crate) struct Connector {
     pub(crate) dispatcher: Arc<Dispatcher>,
     /// `None` once the links were stopped, so that the listener is closed.
     pub(crate) streams: Mutex<Option<Arc<dyn Streams>>>,
+    pub(crate) keys: Arc<dyn Keys>,
     pub(crate) root: ActorRef<RootMessage>,
     /// Actor id of the gateway.
     pub(crate) gateway: u64,
@@ -58,6 +60,8 @@ pub(crate) enum ConnectError {
     Refused(String),
     /// The other node speaks this protocol.
     OtherProtocol(u16),
+    /// The other node accepts none of this node's keys.
+    NoCommonKey,
 }
 
 impl std::fmt::Display for ConnectError {
@@ -66,6 +70,7 @@ impl std::fmt::Display for ConnectError {
             Self::Failed(reason) => f.write_str(reason),
             Self::Refused(reason) => write!(f, "the node refused the connection: {reason}"),
             Self::OtherProtocol(theirs) => LinkError::OtherProtocol(*theirs).fmt(f),
+            Self::NoCommonKey => LinkError::NoCommonKey.fmt(f),
         }
     }
 }
@@ -140,10 +145,20 @@ impl Connector {
         let streams = self
             .streams()
             .ok_or_else(|| failed("the links are stopped".to_owned()))?;
-        let unreachable = |error: std::io::Error| failed(format!("{address}: {error}"));
+        let unreachable = |error: std::io::Error| match error.downcast() {
+            Ok(OtherProtocol(theirs)) => ConnectError::OtherProtocol(theirs),
+            Err(error) => failed(format!("{address}: {error}")),
+        };
         let mut stream = streams.dial(address).await.map_err(unreachable)?;
         let identity = self.identity();
         let own_token = self.token();
+        let mut offered = self.keys.offered(address);
+        offered.retain(|key| suffices(key, identity.map(|identity| identity.node)));
+        offered.truncate(MAX_LINK_PROOFS);
+        let binding = stream.binding;
+        let proofs = offered
+            .iter()
+            .map(|key| key.prove(Side::Dialling, &binding));
         let hello = Hello {
             purpose,
             cluster_id: identity.map_or(0, |identity| identity.cluster_id),
@@ -154,6 +169,7 @@ impl Connector {
             token: own_token,
             gateway: self.gateway,
             address: self.address.clone(),
+            proofs: proofs.collect(),
         };
         let written = write_message(&mut stream.writer, &hello.encode()).await;
         written.map_err(unreachable)?;
@@ -161,13 +177,20 @@ impl Connector {
         let accepted = match answer.map_err(unreachable)? {
             Err(OtherProtocol(theirs)) => return Err(ConnectError::OtherProtocol(theirs)),
             Ok(HelloAnswer::Refused { reason }) => return Err(ConnectError::Refused(reason)),
+            Ok(HelloAnswer::NoCommonKey) => return Err(ConnectError::NoCommonKey),
             Ok(HelloAnswer::Accepted(accepted)) => accepted,
         };
+        let is_proved = |key: &&Key| key.is_proved(&[accepted.proof], Side::Accepting, &binding);
+        let key = offered
+            .iter()
+            .find(is_proved)
+            .ok_or_else(|| failed(format!("{address} has proved none of this node's secrets")))?;
         check_accepted(&accepted, &hello).map_err(failed)?;
         Ok(Connection {
             facts: SessionFacts {
                 purpose,
                 peer: Some(accepted.node),
+                credential: key.credential,
                 boot: accepted.boot,
                 by_lower: hello.node.is_some_and(|own| own < accepted.node),
                 sequence: hello.sequence,
@@ -205,28 +228,26 @@ impl Connector {
         let from = stream.peer.clone();
         let broken = |error: std::io::Error| format!("{from}: {error}");
         let hello = Hello::read(&mut stream.reader).await.map_err(broken)?;
-        let checked = match hello {
-            Ok(hello) => self
-                .check_hello(&hello, &stream)
-                .map(|accepted| (hello, accepted)),
-            Err(OtherProtocol(theirs)) => Err(format!(
-                "this node speaks protocol {PROTOCOL} and the caller {theirs}: {OTHER_PROTOCOL_ADVICE}"
-            )),
-        };
+        let checked = self.admit(hello, &stream);
         let answer = match &checked {
-            Ok((_, accepted)) => HelloAnswer::Accepted(accepted.clone()),
-            Err(reason) => HelloAnswer::Refused {
+            Ok((_, accepted, _)) => HelloAnswer::Accepted(accepted.clone()),
+            Err(None) => HelloAnswer::NoCommonKey,
+            Err(Some(reason)) => HelloAnswer::Refused {
                 reason: reason.clone(),
             },
         };
         let written = write_message(&mut stream.writer, &answer.encode()).await;
         written.map_err(broken)?;
-        let (hello, accepted) = checked.map_err(|reason| format!("{from}: {reason}"))?;
+        let (hello, accepted, credential) = checked.map_err(|reason| {
+            let no_key = "the caller has no valid secret or join token";
+            format!("{from}: {}", reason.as_deref().unwrap_or(no_key))
+        })?;
         Ok(Connection {
             stream,
             facts: SessionFacts {
                 purpose: hello.purpose,
                 peer: hello.node,
+                credential,
                 boot: hello.boot,
                 by_lower: hello.node.is_some_and(|node| node < accepted.node),
                 sequence: hello.sequence,
@@ -239,12 +260,48 @@ impl Connector {
         })
     }
 
-    /// Decides whether the caller may open this connection.
-    fn check_hello(&self, hello: &Hello, stream: &LinkStream) -> Result<Accepted, String> {
+    /// Decides whether the caller may open this connection. A caller without a valid key gets no reason.
+    fn admit(
+        &self,
+        hello: Result<Hello, OtherProtocol>,
+        stream: &LinkStream,
+    ) -> Result<(Hello, Accepted, Credential), Option<String>> {
+        let hello = hello.map_err(|OtherProtocol(theirs)| {
+            format!("this node speaks protocol {PROTOCOL} and the caller {theirs}: {OTHER_PROTOCOL_ADVICE}")
+        })?;
+        let identity = self
+            .identity()
+            .ok_or_else(|| "this node has not joined a cluster yet".to_owned())?;
+        let is_proved = |key: &Key| {
+            suffices(key, hello.node)
+                && key.is_proved(&hello.proofs, Side::Dialling, &stream.binding)
+        };
+        let key = self
+            .keys
+            .accepted()
+            .into_iter()
+            .find(is_proved)
+            .ok_or(None)?;
+        self.check_hello(&hello, identity, stream)?;
+        let accepted = Accepted {
+            cluster_id: identity.cluster_id,
+            node: identity.node,
+            boot: self.boot,
+            token: self.token(),
+            gateway: self.gateway,
+            proof: key.prove(Side::Accepting, &stream.binding),
+        };
+        Ok((hello, accepted, key.credential))
+    }
+
+    /// Checks who the caller says that it is.
+    fn check_hello(
+        &self,
+        hello: &Hello,
+        identity: NodeIdentity,
+        stream: &LinkStream,
+    ) -> Result<(), String> {
         let peer_table = self.dispatcher.peer_table.lock();
-        let identity = peer_table
-            .identity
-            .ok_or("this node has not joined a cluster yet")?;
         if let Some(reason) = &peer_table.isolation {
             return Err(format!("node {} is isolated: {reason}", identity.node.0));
         }
@@ -283,14 +340,7 @@ impl Connector {
                 ));
             }
         }
-        drop(peer_table);
-        Ok(Accepted {
-            cluster_id: identity.cluster_id,
-            node: identity.node,
-            boot: self.boot,
-            token: self.token(),
-            gateway: self.gateway,
-        })
+        Ok(())
     }
 
     /// Runs a session from the end of its handshake until it is closed.
@@ -418,6 +468,11 @@ impl Connector {
         };
         Some((transport, ready))
     }
+}
+
+/// Whether a key is enough for a connection that this node dials; `None` is a node that joins.
+fn suffices(key: &Key, dialling: Option<NodeId>) -> bool {
+    dialling.is_none() || key.credential == Credential::LinkSecret
 }
 
 /// Checks that the node that accepted the connection is the expected one.

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use spandrel_model::ids::NodeId;
 use tokio::sync::mpsc;
 
-use super::{Caller, LinkClass, MAX_LINK_MESSAGE_BYTES, PeerService};
+use super::{Caller, Credential, LinkClass, MAX_LINK_MESSAGE_BYTES, PeerService};
 use crate::protocol::envelope::{Answer, CallKind, Header};
 use crate::protocol::hello::{Purpose, Token};
 use crate::transport::stream_monitor::StreamMonitor;
@@ -30,6 +30,8 @@ pub(crate) struct SessionFacts {
     pub(crate) purpose: Purpose,
     /// The other node; `None` while it joins.
     pub(crate) peer: Option<NodeId>,
+    /// The kind of the key that both sides have proved.
+    pub(crate) credential: Credential,
     /// Counts the starts of the other node's data directory.
     pub(crate) boot: u64,
     /// Whether the node with the lower id opened the connection.
@@ -113,7 +115,8 @@ impl Session {
     }
 
     pub(crate) fn caller(&self) -> Caller {
-        self.facts.peer.map_or(Caller::Joining, Caller::Node)
+        let joining = Caller::Joining(self.facts.credential);
+        self.facts.peer.map_or(joining, Caller::Node)
     }
 
     /// Calls the other node. The request takes its place in the order when this future is first polled.
@@ -251,6 +254,7 @@ mod tests {
     #[test]
     fn calls_beyond_the_credit_are_refused() {
         let (session, _abandoned) = Session::new(SessionFacts {
+            credential: Credential::LinkSecret,
             purpose: Purpose::Member(LinkClass::Control),
             peer: Some(NodeId(2)),
             boot: 1,

@@ -1,4 +1,4 @@
-//! The transport of the links: TCP with or without TLS in production, streams in memory in the simulation.
+//! The transport of the links: TLS over TCP in production, streams in memory in the simulation.
 
 use std::future::Future;
 use std::io;
@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use ractor_cluster::{BoxRead, BoxWrite};
 
 use super::tls::PeerCertificate;
+use crate::ChannelBinding;
 
 /// A connected stream.
 pub struct LinkStream {
@@ -15,7 +16,9 @@ pub struct LinkStream {
     pub reader: BoxRead,
     /// The sending half.
     pub writer: BoxWrite,
-    /// The verified certificate of the other side; `None` without TLS.
+    /// Ties the proofs of the handshake to this connection.
+    pub binding: ChannelBinding,
+    /// The certificate of the other side, if the operator's authority has issued it.
     pub certificate: Option<PeerCertificate>,
     /// The other side's address, for people.
     pub peer: String,
@@ -36,7 +39,7 @@ pub type Incoming = Pin<Box<dyn Future<Output = io::Result<LinkStream>> + Send>>
 /// Opens and accepts connections.
 #[async_trait]
 pub trait Streams: Send + Sync + 'static {
-    /// Connects to `host:port` and, with TLS, verifies that the other side belongs to that host.
+    /// Connects to `host:port` and, with the operator's certificates, verifies that the other side belongs to that host.
     ///
     /// # Errors
     /// If the connection or its verification fails.

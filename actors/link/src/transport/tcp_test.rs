@@ -1,4 +1,4 @@
-//! Hubs over TCP on loopback, with and without TLS.
+//! Hubs over TCP on loopback, with and without an operator's certificates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,20 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use spandrel_model::ids::NodeId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::testing::{Echo, identity, options, until};
+use crate::keys::{Proof, Side};
+use crate::protocol::hello::{Accepted, Hello, HelloAnswer, Purpose, Token, write_message};
+use crate::testing::{CLUSTER, Echo, FixedKeys, LINK_SECRET, identity, options, until};
 use crate::{
-    Hub, Link, LinkClass, LinkError, LinkPem, LinkTls, PeerHandler, PeerService, TcpStreams,
+    Credential, Hub, Key, Link, LinkClass, LinkError, LinkPem, LinkTls, PeerService, Streams,
+    TcpStreams,
 };
 
 const DEADLINE: Duration = Duration::from_secs(20);
+/// In place of the id of a node that has none yet.
+const JOINING: u64 = 0;
 
 struct TcpNode {
     id: u64,
@@ -26,21 +32,18 @@ struct TcpNode {
 
 impl TcpNode {
     async fn start(id: u64, boot: u64, tls: Option<LinkTls>) -> Self {
-        Self::start_at("127.0.0.1:0", id, boot, tls, Arc::new(Echo)).await
+        Self::start_at("127.0.0.1:0", id, boot, tls, &[LINK_SECRET]).await
     }
 
-    async fn start_at(
-        bind: &str,
-        id: u64,
-        boot: u64,
-        tls: Option<LinkTls>,
-        handler: Arc<dyn PeerHandler>,
-    ) -> Self {
+    async fn start_at(bind: &str, id: u64, boot: u64, tls: Option<LinkTls>, keys: &[Key]) -> Self {
         let listener = TcpListener::bind(bind).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
+        let tls = tls.unwrap_or_else(|| LinkTls::without_authority().unwrap());
         let streams = Arc::new(TcpStreams::new(listener, tls));
-        let options = options(Some(identity(id)), boot, &address, streams);
-        let hub = Hub::start(options, handler).await.unwrap();
+        let identity = (id != JOINING).then(|| identity(id));
+        let mut options = options(identity, boot, &address, streams);
+        options.keys = Arc::new(FixedKeys(keys.to_vec()));
+        let hub = Hub::start(options, Arc::new(Echo)).await.unwrap();
         Self {
             id,
             hub: Arc::new(hub),
@@ -133,7 +136,7 @@ async fn a_process_restarted_at_its_port_is_connected_again() {
 
     two.hub.stop().await;
     until(&one.hub, 2, |peer| !peer.connected).await;
-    let again = TcpNode::start_at(&two.address, 2, 2, None, Arc::new(Echo)).await;
+    let again = TcpNode::start_at(&two.address, 2, 2, None, &[LINK_SECRET]).await;
     connect_peers(&[&one, &again]);
     until(&one.hub, 2, |peer| peer.connected && peer.boot == 2).await;
     until(&again.hub, 1, |peer| peer.connected).await;
@@ -179,4 +182,101 @@ async fn nodes_without_a_valid_certificate_are_refused() {
     );
     let reason = refused(&node, &elsewhere).await;
     assert!(reason.contains("certificate"), "{reason}");
+}
+
+async fn with_keys(id: u64, keys: &[Key]) -> TcpNode {
+    TcpNode::start_at("127.0.0.1:0", id, 1, None, keys).await
+}
+
+/// Streams without a Hub, and their address.
+async fn bare_streams() -> (TcpStreams, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let tls = LinkTls::without_authority().unwrap();
+    (TcpStreams::new(listener, tls), address)
+}
+
+async fn ask(from: &TcpNode, address: &str) -> Result<Bytes, LinkError> {
+    let (service, request) = (PeerService::Membership, Bytes::from_static(b"me"));
+    let response = from.hub.call_address(address, service, request, DEADLINE);
+    response.await
+}
+
+/// The cluster's id was enough to pass for a member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_need_the_link_secret_and_joining_nodes_any_key() {
+    let token = Key::of_text(Credential::JoinToken([1; 5]), "token");
+    let replaced = Key::of_text(Credential::LinkSecret, "replaced");
+    let node = with_keys(1, &[LINK_SECRET, token]).await;
+    let token_as_secret = Key::of_text(Credential::LinkSecret, "token");
+    for (id, keys, is_accepted) in [
+        (2, &[replaced, LINK_SECRET][..], true),
+        (2, &[replaced], false),
+        (2, &[token_as_secret], false),
+        (2, &[], false),
+        (JOINING, &[token], true),
+        (JOINING, &[replaced], false),
+        (JOINING, &[], false),
+    ] {
+        let answer = ask(&with_keys(id, keys).await, &node.address).await;
+        let expected = if is_accepted {
+            Ok(Bytes::from_static(b"me"))
+        } else {
+            Err(LinkError::NoCommonKey)
+        };
+        assert_eq!(answer, expected, "node {id} with {keys:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn somebody_in_the_middle_convinces_neither_side() {
+    let node = with_keys(1, &[LINK_SECRET]).await;
+    let caller = with_keys(2, &[LINK_SECRET]).await;
+    let (middle, address) = bare_streams().await;
+    let relays = async {
+        let mut near = middle.accept().await.unwrap().await.unwrap();
+        let hello = Hello::read(&mut near.reader).await.unwrap().unwrap();
+        assert_eq!(hello.purpose, Purpose::SingleCall);
+        let own: Proof = LINK_SECRET.prove(Side::Dialling, &near.binding);
+        assert_eq!(hello.proofs, [own]);
+        let mut far = middle.dial(&node.address).await.unwrap();
+        write_message(&mut far.writer, &hello.encode())
+            .await
+            .unwrap();
+        let answer = HelloAnswer::read(&mut far.reader).await.unwrap();
+        assert_eq!(answer, Ok(HelloAnswer::NoCommonKey));
+        let pretended = HelloAnswer::Accepted(Accepted {
+            cluster_id: CLUSTER,
+            node: NodeId(1),
+            boot: 1,
+            token: Token([1; 16]),
+            gateway: 1,
+            proof: own,
+        });
+        write_message(&mut near.writer, &pretended.encode())
+            .await
+            .unwrap();
+        near
+    };
+    let (answer, _open) = tokio::join!(ask(&caller, &address), relays);
+    let reason = answer.unwrap_err().to_string();
+    assert!(reason.contains("has proved none"), "{reason}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_protocol_of_a_node_without_tls_is_found_out() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut prefix = [0; 14];
+            stream.read_exact(&mut prefix).await.unwrap();
+            if prefix.starts_with(b"SPANLINK") {
+                let refusal = b"SPANLINK\x01\0\x06\0\x01\0\x01";
+                stream.write_all(refusal).await.unwrap();
+            }
+        }
+    });
+    let node = with_keys(1, &[LINK_SECRET]).await;
+    assert_eq!(ask(&node, &address).await, Err(LinkError::OtherProtocol(6)));
 }

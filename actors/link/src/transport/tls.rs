@@ -1,15 +1,24 @@
-//! Mutual TLS between nodes: each side presents a certificate of the cluster's own authority, issued for the host that
-//! the node advertises. TLS 1.3 only, with aws-lc-rs.
+//! TLS 1.3 between nodes, with aws-lc-rs. The [keys](crate::Keys) of the handshake authenticate both sides, so a node
+//! needs no certificate from anybody. With an operator's authority, each side must also present a certificate for the
+//! host that it advertises.
 
 use std::sync::Arc;
 
 use spandrel_model::pem::{UnusablePem, certificates, private_key, unusable};
-use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use tokio_rustls::rustls::client::{Resumption, verify_server_name};
+use tokio_rustls::rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature,
+};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{
+    ClientConfig, DigitallySignedStruct, Error, PeerIncompatible, RootCertStore, ServerConfig,
+    SignatureScheme,
+};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// The certificate of the other side of a stream, issued by the cluster's authority.
@@ -62,6 +71,8 @@ impl std::fmt::Debug for LinkPem {
 pub struct LinkTls {
     pub(crate) acceptor: TlsAcceptor,
     pub(crate) connector: TlsConnector,
+    /// Whether both sides verify certificates against an operator's authority.
+    pub(crate) has_authority: bool,
 }
 
 impl std::fmt::Debug for LinkTls {
@@ -77,7 +88,7 @@ impl LinkTls {
     /// [`UnusablePem`] naming the file's role.
     pub fn new(pem: &LinkPem) -> Result<Self, UnusablePem> {
         let roots = Arc::new(roots(&pem.authority)?);
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = provider();
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()
@@ -96,10 +107,88 @@ impl LinkTls {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key()?)
             .map_err(unusable("node's certificate with its key"))?;
-        Ok(Self {
+        Ok(Self::of(server, client, true))
+    }
+
+    /// Builds the configuration with a new certificate that nobody vouches for, and that never expires.
+    ///
+    /// # Errors
+    /// [`UnusablePem`] if the library cannot make a key.
+    pub fn without_authority() -> Result<Self, UnusablePem> {
+        let own = rcgen::generate_simple_self_signed([]).map_err(unusable("node's certificate"))?;
+        let provider = provider();
+        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&[&TLS13])
+            .map_err(unusable("provider"))?
+            .with_no_client_auth()
+            .with_single_cert(vec![own.cert.into()], own.signing_key.into())
+            .map_err(unusable("node's certificate with its key"))?;
+        let verifier = AnyCertificate(provider.signature_verification_algorithms);
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])
+            .map_err(unusable("provider"))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        Ok(Self::of(server, client, false))
+    }
+
+    fn of(mut server: ServerConfig, mut client: ClientConfig, has_authority: bool) -> Self {
+        // Connections last long, so resuming one would save nothing.
+        server.send_tls13_tickets = 0;
+        client.resumption = Resumption::disabled();
+        Self {
             acceptor: TlsAcceptor::from(Arc::new(server)),
             connector: TlsConnector::from(Arc::new(client)),
-        })
+            has_authority,
+        }
+    }
+}
+
+/// AES-128 takes less time than the library's first choice, AES-256, and each span crosses the links several times.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
+        ..aws_lc_rs::default_provider()
+    })
+}
+
+/// Accepts every certificate. The other side counts as unknown until it has proved a key on this connection.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
     }
 }
 

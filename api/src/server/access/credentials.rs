@@ -33,7 +33,7 @@ pub(super) fn without_cookie(headers: &HeaderMap) -> Option<Cow<'_, str>> {
 }
 
 /// The session of a browser.
-fn session(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn session(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers.get_all(COOKIE).iter();
     let cookies = cookies.filter_map(|value| value.to_str().ok());
     let mut cookies = cookies.flat_map(|value| value.split(';'));

@@ -4,6 +4,7 @@ mod credentials;
 mod malformed;
 mod own_machine;
 mod sign_in;
+mod socket_owner;
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -17,11 +18,13 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
-use spandrel_model::tenancy::{Access, Caller, Permit, Right, TOKEN_PREFIX};
+use spandrel_model::tenancy::{Access, Caller, Permit, Right, Source, TOKEN_PREFIX};
 
-pub(crate) use self::credentials::{SESSION_COOKIE, TOKEN_HEADER};
+pub(crate) use self::credentials::{SESSION_COOKIE, TOKEN_HEADER, session};
 use self::sign_in::Proxy;
+pub(crate) use self::socket_owner::{OwnUser, is_own_user};
 use crate::server::connection::Peer;
+use crate::server::cross_site::{ForeignName, is_from_page};
 use crate::server::error::ApiError;
 use crate::server::tenant::{NOT_CHOSEN, TENANT_HEADER};
 
@@ -101,6 +104,10 @@ async fn check(
             parts.extensions.insert(permit);
             next.run(Request::from_parts(parts, body)).await
         }
+        // Java's sampler cannot send a token, and would keep 0.1 % after a refusal. Its handler finds no permit.
+        Err(error) if right == Right::Sample && error.detail.code == "token_required" => {
+            next.run(Request::from_parts(parts, body)).await
+        }
         Err(error) => {
             let mut response = (guard.refuse)(&parts.headers, error);
             if response.status() == StatusCode::UNAUTHORIZED {
@@ -166,9 +173,18 @@ async fn permit_by_token(
         check_sender()?;
     }
     let service = parts.extensions.get::<SampledService>();
+    let is_local = own_machine::is_local(address, &parts.headers);
+    // Programs export under any name. A page cannot leave out the headers that show it.
+    let may_be_page =
+        !matches!(right, Right::Ingest | Right::Sample) || is_from_page(&parts.headers);
+    let source = Source {
+        is_local,
+        is_owner: is_local && parts.extensions.get::<OwnUser>().is_some(),
+        has_foreign_name: may_be_page && parts.extensions.get::<ForeignName>().is_some(),
+    };
     let caller = Caller {
         address: address.ip(),
-        is_local: own_machine::is_local(address, &parts.headers),
+        source,
         token: token.as_deref(),
         malformed,
         tenant: text(&TENANT_HEADER),

@@ -27,7 +27,7 @@ pub(super) fn check(
         |message: &str| Err(PortError::new(ErrorClass::Forbidden, "loopback_only", message).into());
     if !is_local(address, headers) {
         return refused(
-            "administration is taken from the node's own machine only, or with an admin token",
+            "administration is taken from the node's own machine only, or with a token of `spandrel token create --role admin`",
         );
     }
     let host = match uri.authority() {

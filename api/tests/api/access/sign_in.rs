@@ -58,7 +58,10 @@ async fn every_route_follows_the_role_of_a_user() {
     ] {
         for (route, _) in &routes {
             let needed = routes.iter().filter(|(other, _)| other == route);
-            let is_given: Vec<bool> = needed.map(|(_, right)| given.contains(right)).collect();
+            // A sampler without a token is told to keep all traces.
+            let is_open = |right: &Right| *right == Right::Sample && !route.contains("{token}");
+            let is_given = needed.map(|(_, right)| given.contains(right) || is_open(right));
+            let is_given = Vec::from_iter(is_given);
             let path = route
                 .replace("{trace_id}", KEPT)
                 .replace("{traceId}", KEPT)

@@ -151,7 +151,7 @@ async fn faulty_messages_get_the_errors_of_the_protocol() {
 
 #[tokio::test]
 async fn web_pages_are_refused_even_under_a_rebound_name() {
-    let node = Node::start(Fake::default()).await;
+    let node = crate::access::node(AccessMode::Open).await;
     let own = format!("http://{}", node.http);
     for (headers, status) in [
         (&[("origin", own.as_str())][..], 200),

@@ -10,7 +10,7 @@ use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
-    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AppliedChange, ArchivesLeft,
+    Access, AccessRules, AccessSetting, AccessView, AllowedSamplers, AppliedChange, ArchivesLeft,
     AuditView, Author, Caller, Consent, DeletionView, KeysView, KnownToken, Limit, LimitView,
     LimitsChange, LimitsFile, LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit,
     Right, Setting, SignIn, StrangerView, TenantView, Tenants, TokenView,
@@ -29,7 +29,7 @@ pub struct FakeAccess {
 }
 
 impl FakeAccess {
-    pub fn new(mode: AccessMode, tokens: Vec<KnownToken>) -> Self {
+    pub fn new(mode: impl Into<AccessSetting>, tokens: Vec<KnownToken>) -> Self {
         let tokens = tokens.into_iter().map(Into::into);
         Self {
             rules: Mutex::new(AccessRules::new(mode, tokens)),
@@ -41,7 +41,7 @@ impl FakeAccess {
 impl Access for FakeAccess {
     fn authorize<'a>(&'a self, right: Right, caller: Caller<'a>) -> PortFuture<'a, Permit> {
         Box::pin(async move {
-            if !caller.is_local {
+            if !caller.source.is_local {
                 self.remote.fetch_add(1, Ordering::Relaxed);
             }
             let rules = self.rules.lock();
@@ -51,11 +51,15 @@ impl Access for FakeAccess {
                 .and_then(|service| allowed.tenant_of(service))
             {
                 Some(_) => Ok(None),
-                None => rules.decide(right, caller.is_local, caller.token, UnixNanos(1)),
+                None => rules.decide(right, caller.source, caller.token, UnixNanos(1)),
             };
             let token = decided.map_err(|refusal| {
                 let class = ErrorClass::Unauthenticated;
-                PortError::new(class, "refused", format!("{refusal:?}"))
+                let code = match refusal {
+                    spandrel_model::tenancy::Refusal::NoToken => "token_required",
+                    _ => "refused",
+                };
+                PortError::new(class, code, format!("{refusal:?}"))
             })?;
             let token = token.as_ref().map(|known| &known.token);
             Ok(Permit {
@@ -98,6 +102,10 @@ impl Access for FakeAccess {
         }
     }
 
+    fn log_out<'a>(&'a self, _: &'a str) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
+    }
+
     fn sign_in(&self) -> Option<Arc<SignIn>> {
         self.sign_in.lock().clone()
     }
@@ -106,7 +114,7 @@ impl Access for FakeAccess {
         if service == "cart" { 0.25 } else { 1.0 }
     }
 
-    fn mode(&self) -> AccessMode {
+    fn mode(&self) -> AccessSetting {
         self.rules.lock().mode()
     }
 

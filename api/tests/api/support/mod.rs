@@ -38,7 +38,7 @@ use spandrel_model::services::{
 };
 use spandrel_model::settings::{ClusterSetting, Kind, StoredSettings, Update};
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
-use spandrel_model::tenancy::{AccessMode, AccessRules, Author};
+use spandrel_model::tenancy::{AccessRules, AccessSetting, Author};
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_test_spans::{encoded, of_service};
 use tokio::net::TcpListener;
@@ -404,7 +404,7 @@ impl Admin for Fake {
     fn store<'a>(&'a self, _: &'a Author, update: Update) -> PortFuture<'a, ()> {
         Box::pin(async move {
             if update.kind == Kind::ACCESS {
-                let mode = AccessMode::read(update.text.as_deref()).unwrap();
+                let mode = AccessSetting::read(update.text.as_deref()).unwrap();
                 *self.access.rules.lock() = AccessRules::new(mode, []);
             }
             self.settings.lock().store(update);
@@ -502,7 +502,11 @@ impl Admin for Fake {
         Box::pin(async move { Ok(()) })
     }
 
-    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken> {
+    fn replace_link_secret<'a>(&'a self, _: &'a Author) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    fn create_join_token<'a>(&'a self, _: &'a Author) -> PortFuture<'a, NewJoinToken> {
         Box::pin(async move {
             Ok(NewJoinToken {
                 token: "spandrel-join-1".to_owned(),

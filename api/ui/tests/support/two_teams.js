@@ -1,12 +1,11 @@
 // Follows the manual: "Two teams on one cluster", and then its nginx block.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import { connect } from "node:http2";
 import { request } from "node:https";
 import { join } from "node:path";
-import { text } from "node:stream/consumers";
+import { buffer, text } from "node:stream/consumers";
 import { fromManual, shell } from "./manual.js";
 import { startNginx } from "./nginx.js";
 import { freePorts } from "./program.js";
@@ -61,7 +60,7 @@ export async function setUpTwoTeams(program) {
         SPANDREL_CA: authority,
         ...(token && { SPANDREL_TOKEN: token }),
       }),
-    /** Asks for a service's probability by gRPC without a token, as Java's sampler does. Returns the status of gRPC. */
+    /** Asks for a service's probability by gRPC without a token, as Java's sampler does. */
     askAsSampler: async (service) => {
       const session = connect(origin, { ca, family: 4 });
       const call = session.request({
@@ -70,17 +69,11 @@ export async function setUpTwoTeams(program) {
         "content-type": "application/grpc",
         te: "trailers",
       });
-      let status;
-      for (const event of ["response", "trailers"]) {
-        call.on(event, (fields) => {
-          status ??= fields["grpc-status"];
-        });
-      }
       const head = Buffer.from([0, 0, 0, 0, service.length + 2, 0x0a, service.length]);
       call.end(Buffer.concat([head, Buffer.from(service)]));
-      await once(call.resume(), "close");
+      const answer = await buffer(call);
       session.close();
-      return status;
+      return answer.readDoubleLE(answer.length - 8);
     },
     /** Sends a request to a path of the node, and returns the status and the text of the response. */
     ask: (method, path, { token, body } = {}) =>

@@ -15,7 +15,7 @@ use crate::text_file;
 
 /// Fewest characters of a join secret. It never expires, so it must be too long to guess: 128 bits in hexadecimal digits.
 const MIN_SECRET_CHARS: usize = 32;
-/// Most characters of a join secret. A longer file is another one, such as a private key, and must not be sent.
+/// Most characters of a join secret. A longer file is another one, such as a private key.
 const MAX_SECRET_CHARS: usize = 128;
 
 /// Runs a node until it gets a signal to stop.

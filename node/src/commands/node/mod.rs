@@ -1,5 +1,6 @@
 //! `spandrel node`.
 
+mod founding_flags;
 pub mod join;
 mod member_table;
 pub mod members;

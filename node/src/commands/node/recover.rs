@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use anyhow::{Context, ensure};
 use rand::Rng;
-use spandrel_actors::membership::settings_dir;
+use spandrel_actors::membership::{keep_link_secret, settings_dir};
 use spandrel_model::amount::counted;
 use spandrel_model::ids::NodeId;
 use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier};
@@ -37,6 +37,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
             "the directory leaves cluster {:016x} for good: add --i-accept-loss to do it",
             recovered.from
         );
+        keep_link_secret(&RealDisk, &args.data_dir).context("the link secret cannot be written")?;
         let node = follow(&RealDisk, &dir, &recovered)?;
         return Ok(print(&format!(
             "node {} belongs to cluster {:016x} now: start it with `spandrel node join ADDRESS --data-dir {shown}` and the \

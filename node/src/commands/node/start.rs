@@ -13,8 +13,8 @@ use spandrel_api::{Listeners, Ports, ServeOptions, ServerTls, serve, serve_until
 use spandrel_model::amount::counted;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{DEFAULT_POLICY, KEEP_ALL_POLICY, PolicySet};
-use spandrel_model::settings::{ClusterSetting, ColdOrigin, PolicyFile};
-use spandrel_model::tenancy::{AccessMode, Author};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, Difference, Kind, PolicyFile, Update};
+use spandrel_model::tenancy::{AccessMode, AccessSetting, Author};
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::ClusterSeed;
 use spandrel_raft::state::NodeAddresses;
@@ -26,6 +26,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use super::founding_flags;
 use crate::cli::StartArgs;
 use crate::client_tls::CertificateFiles;
 use crate::config::NodeStartOptions;
@@ -89,24 +90,25 @@ pub async fn run(
     let founding = Founding::begin(&options.data_dir, founds)?;
     let node_options = node_options(&options, start)?;
     let policy_yaml = node_options.seed.policy_yaml.clone();
+    let sockets = [&listeners.http, &listeners.otlp_grpc, &listeners.otlp_http];
+    // Before the links open, because a node that joins at once needs it.
+    let local_token = LocalToken::create(&options, &sockets, random_bits())?;
     let node = start_node(
         (&listeners.http, tls.clone()),
         node_options,
-        environment(&options, clock),
+        environment(&options, clock, local_token.token()),
     )
     .await?;
-    let sockets = [&listeners.http, &listeners.otlp_grpc, &listeners.otlp_http];
-    let local_token = LocalToken::create(&options.data_dir, &sockets, random_bits())?;
     let access = node.access(local_token.token());
     // A new cluster uses the given settings; an existing one has its own.
     let is_new = founds && (node.recovery.created || founding.is_unfinished());
-    if is_new && options.access != AccessMode::Open {
-        let set = node.admin().set(&Author::default(), &options.access).await;
-        set.context("the access mode cannot be set")?;
-    }
+    store_access(&options, &node, is_new).await?;
     founding.end()?;
+    if let Err(refusal) = founding_flags::check(&options, &policy_yaml, &node.cluster()) {
+        node.stop().await;
+        return Err(refusal);
+    }
     let mode = access.mode();
-    warn_of_open_access(&options, mode);
     let ports = Ports {
         ingest: node.ingest(),
         query: node.query(),
@@ -122,14 +124,11 @@ pub async fn run(
     };
     tokio::spawn(metrics.run_upkeep());
     let origin = ColdOrigin::in_force(&*node.cluster());
-    if !is_new || origin.is_some() {
-        warn_of_ignored_seeds(&options, &policy_yaml, &node, mode);
-    }
     if let Some(origin) = origin.filter(|origin| is_new || origin.is_read_only) {
-        describe_origin(&origin, &node, is_new && mode != AccessMode::Open).await;
+        describe_origin(&origin, &node, is_new && mode != AccessMode::Open.into()).await;
     }
     let connections = node.connections();
-    banner(&options, &node, connections.most_exporters()).await;
+    banner(&options, &node, mode, connections.most_exporters()).await;
     let (stop_demo, demo_stopped) = watch::channel(false);
     if options.demo {
         let endpoint = format!("http://{}", options.otlp_grpc_addr);
@@ -192,7 +191,7 @@ async fn start_node(
     Ok(node)
 }
 
-fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>) -> Env {
+fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>, local_token: &str) -> Env {
     let halt: Arc<dyn Fn(&str) + Send + Sync> = Arc::new(|reason| {
         tracing::error!(
             reason,
@@ -203,6 +202,7 @@ fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>) -> Env {
     Env {
         links: Arc::new(HubLinks {
             options: options.clone(),
+            local_token: local_token.to_owned(),
             halt: Arc::clone(&halt),
         }),
         halt,
@@ -270,8 +270,6 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
         bucket_nanos: BUCKET_NANOS,
         require_tenant: options.require_tenant,
         start,
-        // On loopback, only processes on this machine can connect.
-        require_join_token: !options.link_addr.ip().is_loopback(),
         join_secret: super::join::secret(options)?,
         seed: ClusterSeed {
             cluster_id: random.next_u64().max(1),
@@ -291,57 +289,51 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
     })
 }
 
-fn warn_of_open_access(options: &NodeStartOptions, mode: AccessMode) {
+/// Stores the access mode of a new cluster, and the choice of an upgraded cluster that was founded with `--access open`.
+async fn store_access(options: &NodeStartOptions, node: &Node, is_new: bool) -> anyhow::Result<()> {
+    let cluster = node.cluster();
+    let is_given = options.given_seeds.contains(&"access");
+    let is_due = if is_new {
+        // A cluster from a cold store has the mode of the old cluster.
+        is_given || ColdOrigin::in_force(&*cluster).is_none()
+    } else {
+        options.access == AccessMode::Open.into() && cluster.document(Kind::ACCESS, "").is_none()
+    };
+    if !is_due {
+        return Ok(());
+    }
+    let mut update = Update::new(&*cluster, &options.access)?;
+    // Nobody has changed anything that the record of changes should have.
+    update.difference = Difference::default();
+    let stored = node.admin().store(&Author::default(), update).await;
+    // The other nodes of an upgraded cluster do the same, and one of them may have been first.
+    if !is_new && node.cluster().document(Kind::ACCESS, "").is_some() {
+        return Ok(());
+    }
+    stored.context("the access mode cannot be set")
+}
+
+/// Tells the operator of a node that other machines can reach what those may do without a token.
+fn describe_access(options: &NodeStartOptions, mode: AccessSetting) {
     let listeners = [
         options.http_addr,
         options.otlp_grpc_addr,
         options.otlp_http_addr,
     ];
-    let reachable = listeners.iter().find(|address| !address.ip().is_loopback());
-    if let (Some(address), AccessMode::Open) = (reachable, mode) {
-        tracing::warn!(
+    let Some(address) = listeners.iter().find(|address| !address.ip().is_loopback()) else {
+        return;
+    };
+    match mode {
+        AccessSetting::Chosen(AccessMode::Open) => tracing::warn!(
             %address,
             "whoever reaches this node can read and write traces: create tokens, then `spandrel access set always`"
-        );
-    }
-}
-
-fn warn_of_ignored_seeds(
-    options: &NodeStartOptions,
-    policy_yaml: &str,
-    node: &Node,
-    access: AccessMode,
-) {
-    let cluster = node.cluster();
-    for seed in &options.given_seeds {
-        let (same, why) = match *seed {
-            "shards" => (
-                options.shards == cluster.shards,
-                "it is fixed when a cluster is founded",
-            ),
-            "replication" => (
-                options.replication == cluster.replication,
-                "change it by `spandrel replication set`",
-            ),
-            "retention" => (
-                options.retention_seconds == cluster.retention_seconds,
-                "change it by `spandrel retention set`",
-            ),
-            "access" => (
-                options.access == access,
-                "change it by `spandrel access set`",
-            ),
-            _ => (
-                policy_yaml == cluster.policy.yaml,
-                "change it by `spandrel policy apply FILE`",
-            ),
-        };
-        if !same {
-            tracing::warn!(
-                setting = seed,
-                "ignored: the cluster has its own value, {why}"
-            );
-        }
+        ),
+        AccessSetting::OpenIngest => println!(
+            "  access      anybody may send spans; other machines read with a token of `spandrel token create --role read`"
+        ),
+        _ => println!(
+            "  access      other machines need a token: `spandrel token create --role ingest` to send spans, `--role read` to read"
+        ),
     }
 }
 
@@ -365,12 +357,12 @@ async fn describe_origin(origin: &ColdOrigin, node: &Node, needs_tokens: bool) {
     }
     if needs_tokens {
         println!(
-            "  tokens      requests need one, and the store has none: run `spandrel token create` on this machine"
+            "  tokens      other machines need one, and the store has none: run `spandrel token create` on this machine"
         );
     }
 }
 
-async fn banner(options: &NodeStartOptions, node: &Node, most_exporters: u64) {
+async fn banner(options: &NodeStartOptions, node: &Node, mode: AccessSetting, most_exporters: u64) {
     let status = node.admin().status().await;
     let recovery = node.recovery;
     println!("spandrel {} - cluster {}", status.version, status.cluster);
@@ -378,6 +370,7 @@ async fn banner(options: &NodeStartOptions, node: &Node, most_exporters: u64) {
     println!("  page, API   http://{}", options.http_addr);
     println!("  OTLP/gRPC   http://{}", options.otlp_grpc_addr);
     println!("  OTLP/HTTP   http://{}", options.otlp_http_addr);
+    describe_access(options, mode);
     println!(
         "  memory      {} MiB, of which {} MiB are credit for spans, open traces and queries",
         options.memory_bytes / MIB,

@@ -25,6 +25,11 @@ impl ClusterState {
             Action::SetReplication(replication) => self.set_replication(*replication),
             Action::SetAttributes(attributes) => self.set_attributes(attributes),
             Action::CreateTenant(tenant) => self.create_tenant(tenant),
+            Action::AdmitNode {
+                disk_id,
+                addresses,
+                zone,
+            } => self.admit_node(*disk_id, addresses, zone),
             Action::DeleteTenant { tenant, changes } => {
                 self.delete_tenant(tenant, changes, change.note.at)
             }

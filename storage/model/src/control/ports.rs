@@ -487,7 +487,13 @@ pub trait Admin: Send + Sync {
     ///
     /// # Errors
     /// `Invalid` when too many are valid; `Unavailable`.
-    fn create_join_token(&self) -> PortFuture<'_, NewJoinToken>;
+    fn create_join_token<'a>(&'a self, author: &'a Author) -> PortFuture<'a, NewJoinToken>;
+
+    /// Replaces the secret that guards the links, and revokes all join tokens.
+    ///
+    /// # Errors
+    /// `Invalid` while a member does not answer; `Unavailable`.
+    fn replace_link_secret<'a>(&'a self, author: &'a Author) -> PortFuture<'a, ()>;
 
     /// Confirms the clock of this node, which ends the pause of expiry on all nodes whose clocks agree with it.
     ///

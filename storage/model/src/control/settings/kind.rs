@@ -51,6 +51,12 @@ impl Kind {
     pub const TIER: Self = Self::new("tier", "tier", Named);
     /// A token, by its id.
     pub const TOKEN: Self = Self::new("token", "token", Named);
+    /// A join token, by its id.
+    pub const JOIN_TOKEN: Self = Self::new("join_token", "join token", Named);
+    /// The secret that guards the links between nodes.
+    pub const LINK_SECRET: Self = Self::new("link_secret", "link secret", Cluster("secret"));
+    /// The ended sessions of browsers, by the id of their token.
+    pub const LOGOUTS: Self = Self::new("logouts", "logouts", Named);
     /// The first hour that is kept, by the tenant that the stored data names.
     pub const KEPT_FROM: Self = Self::new("kept_from", "first hour", Named);
     /// The store of the cold tier, and when hours move there.
@@ -79,8 +85,11 @@ impl Kind {
     pub const THINNING: Self = Self::new("thinning", "thinning", Cluster("disks"));
 
     /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store and of the nodes.
-    pub const NOT_SAVED: [Self; 7] = [
+    pub const NOT_SAVED: [Self; 10] = [
         Self::TOKEN,
+        Self::JOIN_TOKEN,
+        Self::LINK_SECRET,
+        Self::LOGOUTS,
         Self::SIGN_IN,
         Self::COLD,
         Self::COLD_DAY,

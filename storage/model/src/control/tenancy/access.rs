@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::{AccessSetting, Source};
 use crate::error::PortError;
 use crate::ids::{TenantId, UnixNanos};
 use crate::settings::{ClusterSetting, Kind, from_json, to_json};
@@ -16,71 +17,12 @@ pub const TOKEN_PREFIX: &str = "spandrel-";
 /// The beginning of the token that a node writes into its data directory.
 pub const LOCAL_TOKEN_PREFIX: &str = "spandrel-local-";
 
-/// Whether requests need a token. Administration from other machines always needs one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AccessMode {
-    /// No request needs a token.
-    #[default]
-    Open,
-    /// Requests from other machines need a token.
-    Remote,
-    /// All requests need a token.
-    Always,
-}
-
-impl fmt::Display for AccessMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Open => "open",
-            Self::Remote => "remote",
-            Self::Always => "always",
-        })
-    }
-}
-
-impl ClusterSetting for AccessMode {
-    const KIND: Kind = Kind::ACCESS;
-
-    fn parse(text: &str) -> Result<Self, PortError> {
-        from_json(text)
-    }
-
-    fn print(&self) -> String {
-        to_json(self)
-    }
-
-    fn describe(&self) -> String {
-        self.to_string()
-    }
-
-    /// A mode that is not known counts as the strictest.
-    fn read(text: Option<&str>) -> Option<Self> {
-        Some(text.map_or(Self::Open, |text| Self::parse(text).unwrap_or(Self::Always)))
-    }
-}
-
 /// Text that names no value of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be {rule}")]
 pub struct InvalidName {
     /// The accepted names.
     pub rule: &'static str,
-}
-
-impl FromStr for AccessMode {
-    type Err = InvalidName;
-
-    fn from_str(text: &str) -> Result<Self, InvalidName> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "open" => Ok(Self::Open),
-            "remote" => Ok(Self::Remote),
-            "always" => Ok(Self::Always),
-            _ => Err(InvalidName {
-                rule: "open, remote or always",
-            }),
-        }
-    }
 }
 
 /// The role of a token.
@@ -232,6 +174,8 @@ pub enum MalformedToken {
 pub enum Refusal {
     /// It needs a token and has none.
     NoToken,
+    /// It would need no token under one of the node's own names.
+    ForeignName,
     /// Its token cannot be read.
     Malformed(MalformedToken),
     /// Its token is not known.
@@ -245,24 +189,27 @@ pub enum Refusal {
 /// The tokens and the access mode of a cluster.
 #[derive(Debug, Default)]
 pub struct AccessRules {
-    mode: AccessMode,
+    mode: AccessSetting,
     /// By SHA-256.
     tokens: HashMap<String, Arc<KnownToken>>,
 }
 
 impl AccessRules {
     /// Rules with these tokens.
-    pub fn new(mode: AccessMode, tokens: impl IntoIterator<Item = Arc<KnownToken>>) -> Self {
+    pub fn new(
+        mode: impl Into<AccessSetting>,
+        tokens: impl IntoIterator<Item = Arc<KnownToken>>,
+    ) -> Self {
         let by_hash = |token: Arc<KnownToken>| (token.token.sha256.clone(), token);
         Self {
-            mode,
+            mode: mode.into(),
             tokens: tokens.into_iter().map(by_hash).collect(),
         }
     }
 
     /// The access mode.
     #[must_use]
-    pub fn mode(&self) -> AccessMode {
+    pub fn mode(&self) -> AccessSetting {
         self.mode
     }
 
@@ -279,7 +226,7 @@ impl AccessRules {
     pub fn decide(
         &self,
         right: Right,
-        is_local: bool,
+        source: Source,
         sha256: Option<&str>,
         now: UnixNanos,
     ) -> Result<Option<Arc<KnownToken>>, Refusal> {
@@ -294,14 +241,14 @@ impl AccessRules {
                 Err(Refusal::Role(Arc::clone(known)))
             };
         }
-        let needs_none = match (right, self.mode) {
-            (Right::Administer, AccessMode::Open | AccessMode::Remote) => is_local,
-            (_, AccessMode::Open) => true,
-            (_, AccessMode::Remote) => is_local,
-            (_, AccessMode::Always) => false,
+        let under_own_name = Source {
+            has_foreign_name: false,
+            ..source
         };
-        if needs_none {
+        if self.mode.admits(right, source) {
             Ok(None)
+        } else if self.mode.admits(right, under_own_name) {
+            Err(Refusal::ForeignName)
         } else {
             Err(Refusal::NoToken)
         }
@@ -340,6 +287,7 @@ impl AccessRules {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tenancy::AccessMode;
 
     fn token(role: Role, tenant: Option<&str>) -> Arc<KnownToken> {
         Arc::new(KnownToken {
@@ -376,18 +324,13 @@ mod tests {
     /// The accepted rights, as a row of the table in the manual.
     fn accepted(mode: AccessMode, is_local: bool, token: Option<&str>) -> String {
         let rules = rules(mode);
-        let decide = |right| rules.decide(right, is_local, token, UnixNanos(9));
+        let source = Source {
+            is_local,
+            ..Source::default()
+        };
+        let decide = |right| rules.decide(right, source, token, UnixNanos(9));
         let marks = RIGHTS.map(|right| if decide(right).is_ok() { 'x' } else { '-' });
         marks.iter().collect()
-    }
-
-    #[test]
-    fn requests_without_a_token_depend_on_the_mode() {
-        assert_eq!(accepted(AccessMode::Open, true, None), "xxxxx");
-        assert_eq!(accepted(AccessMode::Open, false, None), "xxxx-");
-        assert_eq!(accepted(AccessMode::Remote, true, None), "xxxxx");
-        assert_eq!(accepted(AccessMode::Remote, false, None), "x----");
-        assert_eq!(accepted(AccessMode::Always, true, None), "x----");
     }
 
     #[test]
@@ -425,7 +368,7 @@ mod tests {
     fn a_refusal_names_its_reason() {
         let rules = rules(AccessMode::Always);
         let refused = |right, token, now| {
-            let decided = rules.decide(right, false, token, UnixNanos(now));
+            let decided = rules.decide(right, Source::default(), token, UnixNanos(now));
             decided.unwrap_err()
         };
         assert_eq!(refused(Right::Read, None, 1), Refusal::NoToken);

@@ -8,6 +8,9 @@ mod erasure;
 mod kept_from;
 mod limits;
 mod limits_file;
+mod link_secret;
+mod logouts;
+mod mode;
 mod node_token_bucket;
 mod port;
 mod recent_rate;
@@ -19,7 +22,7 @@ mod tenants_port;
 
 pub use crate::tenant_limit::{InvalidLimits, Limit, Setting};
 pub use access::{
-    AccessMode, AccessRules, AccessToken, KnownToken, LOCAL_TOKEN_PREFIX, MalformedToken, Refusal,
+    AccessRules, AccessToken, InvalidName, KnownToken, LOCAL_TOKEN_PREFIX, MalformedToken, Refusal,
     Right, Role, TOKEN_PREFIX,
 };
 pub use allowed_samplers::{AllowedSamplers, SamplersChange};
@@ -28,6 +31,9 @@ pub use erasure::{ErasedList, ErasedTraces, Erasure, ErasureReport, ErasureStep,
 pub use kept_from::KeptFrom;
 pub use limits::{DEFAULT_TIER, EffectiveLimits, Origin, OwnLimits, TenantLimits, Tier};
 pub use limits_file::LimitsFile;
+pub use link_secret::{JoinToken, LinkSecret};
+pub use logouts::Logouts;
+pub use mode::{AccessMode, AccessSetting, Source};
 pub use node_token_bucket::NodeTokenBucket;
 pub use port::{
     Access, AccessView, AuditView, Author, Caller, NewToken, NewTokenRequest, Permit, StrangerView,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AccessMode, MalformedToken, Right, Role, SignIn, User};
+use super::{AccessSetting, MalformedToken, Right, Role, SignIn, Source, User};
 use crate::error::PortError;
 use crate::future::{BoxFuture, PortFuture};
 use crate::ids::{NodeId, TenantId, UnixNanos};
@@ -14,8 +14,8 @@ use crate::ids::{NodeId, TenantId, UnixNanos};
 pub struct Caller<'a> {
     /// Its address.
     pub address: IpAddr,
-    /// Whether it is on the node's own machine: a request that a proxy forwarded is not.
-    pub is_local: bool,
+    /// Its machine and its Unix user.
+    pub source: Source,
     /// The token that it sent.
     pub token: Option<&'a str>,
     /// The mistake, if it evidently meant to send a token and `token` is none.
@@ -85,8 +85,8 @@ pub struct TokenView {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Its role.
-    pub role: Role,
+    /// Its role; `None` for a join token.
+    pub role: Option<Role>,
     /// Its tenant; `None` for all.
     pub tenant: Option<TenantId>,
     /// When it was created.
@@ -118,7 +118,7 @@ pub struct StrangerView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessView {
     /// The mode in force.
-    pub mode: AccessMode,
+    pub mode: AccessSetting,
     /// Everyone whose requests of the last hour had no valid token, the newest first.
     pub strangers: Vec<StrangerView>,
     /// Nodes that did not answer: `strangers` lacks what they know.
@@ -164,6 +164,12 @@ pub trait Access: Send + Sync {
     /// `Unauthenticated` or `Forbidden` for a token that may not read.
     fn log_in(&self, token: &str) -> Result<String, PortError>;
 
+    /// Ends a session on all nodes. Text that is no valid session changes nothing.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    fn log_out<'a>(&'a self, session: &'a str) -> PortFuture<'a, ()>;
+
     /// The setting for sign-in by a proxy, without tenants that do not exist; `None` if there is none.
     fn sign_in(&self) -> Option<Arc<SignIn>>;
 
@@ -171,12 +177,12 @@ pub trait Access: Send + Sync {
     fn sampling_probability(&self, tenant: &TenantId, service: &str) -> f64;
 
     /// The access mode in force.
-    fn mode(&self) -> AccessMode;
+    fn mode(&self) -> AccessSetting;
 
     /// The access mode, and everyone who comes without a token.
     fn access(&self) -> BoxFuture<'_, AccessView>;
 
-    /// The tokens, by name.
+    /// The tokens by name, and then the join tokens.
     fn tokens(&self) -> BoxFuture<'_, Vec<TokenView>>;
 
     /// Creates a token.

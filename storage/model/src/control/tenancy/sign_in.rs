@@ -6,7 +6,7 @@ use hmac::digest::CtOutput;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::{AccessMode, Right};
+use super::{AccessMode, AccessSetting, Right};
 use crate::amount::counted;
 use crate::error::{ErrorClass, PortError};
 use crate::ids::TenantId;
@@ -380,7 +380,7 @@ impl FileSetting for SignIn {
             warnings.push("the file has no `groups`, so every user is refused".to_owned());
         }
         warnings.extend(self.warning_of_names());
-        if AccessMode::in_force(cluster) != Some(AccessMode::Always) {
+        if AccessSetting::in_force(cluster) != Some(AccessMode::Always.into()) {
             warnings.push("requests that go around the proxy may read every tenant without a token: `spandrel access set always` closes that".to_owned());
         }
         warnings
