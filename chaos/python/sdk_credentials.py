@@ -3,7 +3,7 @@
 if an answer or a file of the node has a credential, or lacks the text around it. It needs `node`, `zstd` and packages:
 
     python3 -m venv /tmp/sdks/venv
-    /tmp/sdks/venv/bin/pip install requests opentelemetry-{distro,exporter-otlp,instrumentation-{requests,sqlite3}}
+    /tmp/sdks/venv/bin/pip install requests sqlalchemy opentelemetry-{distro,exporter-otlp,instrumentation-{requests,sqlite3}}
     npm --prefix /tmp/sdks install @opentelemetry/{sdk-node,instrumentation-{http,undici}}
     python3 chaos/python/sdk_credentials.py target/release/spandrel /tmp/sdks
 """
@@ -20,7 +20,7 @@ from nodes import DEADLINE_SECONDS, POLL_SECONDS, Node
 
 # Each program calls a server of its own. The credentials begin with `hush`, and the texts that must stay with `stay`.
 PYTHON = """
-import http.server, sqlite3, threading, requests
+import http.server, sqlite3, subprocess, threading, requests, sqlalchemy
 from opentelemetry import trace
 
 server = http.server.HTTPServer(("127.0.0.1", 0), http.server.BaseHTTPRequestHandler)
@@ -36,6 +36,22 @@ try:
         requests.get(f"http://ann:hush07Qz@127.0.0.1:{server.server_port}/invoice.pdf?{query}").raise_for_status()
 except requests.HTTPError:
     pass
+
+# Exceptions quote what has failed.
+database = sqlalchemy.create_engine("sqlite://").connect()
+insert = sqlalchemy.text("INSERT INTO absent (name, password) VALUES (:name, :password)")
+row, headers = {"name": "stay08Qz", "password": "hush17Qz"}, {"X-Api-Key": "hush18Qz\\n"}
+command = ["false", "mysql", "-phush19Qz", "stay09Qz"]
+for fail in [
+    lambda: database.execute(insert, row),
+    lambda: requests.get(f"http://127.0.0.1:{server.server_port}", headers=headers),
+    lambda: subprocess.check_call(command),
+]:
+    try:
+        with tracer.start_as_current_span("job"):
+            fail()
+    except Exception:
+        pass
 """
 JAVASCRIPT = """
 const { NodeSDK } = require("@opentelemetry/sdk-node");

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 
 use aho_corasick::{AhoCorasick, MatchKind};
 
+use super::commands::PROGRAMS;
 use super::names::{ENDING_BYTES, Place, secret_named};
-use super::shapes::{PROGRAMS, SHAPES};
+use super::shapes::SHAPES;
 use super::text::{after_any, is_in_name, run};
 
 /// Each name that `names.rs` and `text.rs` know contains one of these stems, in any letter case.
@@ -25,19 +26,22 @@ const STEMS: [&str; 13] = [
     "sig",
     "token",
 ];
+/// Further words that `text.rs` knows, in this letter case only.
+const PHRASES: [&str; 4] = ["code=", "code%", "header value", "_verifier"];
 /// The search uses SIMD only if it need not ignore case, so it reads lowercase copies of this many bytes.
 const CHUNK_BYTES: usize = 4096;
 /// The bytes that a chunk shares with the next chunk: more than any stem has.
 const OVERLAP_BYTES: usize = 16;
 
-/// What follows `sess` in a secret name. As whole stems they would slow the search down by a third.
+/// The endings of the secret names with `sess`. As whole stems they would slow the search down by a third.
 const SESSION_IDS: [&str; 4] = ["id", "ion-id", "ion_id", "ionid"];
 
 static STEM_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| search_for(STEMS));
 /// A search of its own, because one search for all words meets so many false matches that it takes twice as long.
 static SHAPE_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
     let prefixes = SHAPES.iter().map(|shape| shape.prefix);
-    search_for(prefixes.chain(PROGRAMS.map(|(program, _)| program)))
+    let programs = PROGRAMS.iter().map(|program| program.name);
+    search_for(prefixes.chain(PHRASES).chain(programs))
 });
 
 #[allow(clippy::expect_used)] // building fails only for billions of states
@@ -48,7 +52,7 @@ fn search_for(words: impl IntoIterator<Item = &'static str>) -> AhoCorasick {
 }
 
 /// One bit for each byte of a request. It is set for each `@` behind a word with a colon, and for the last letter of each stem that
-/// may be part of a secret name, of each prefix of a token and of each program.
+/// may be part of a secret name, of each prefix of a token, of each phrase and of each program.
 pub(super) struct Candidates(Vec<u64>);
 
 impl Candidates {
@@ -63,9 +67,14 @@ impl Candidates {
                 set(at);
             }
         }
-        SHAPE_SEARCH
-            .find_iter(request)
-            .for_each(|shape| set(shape.end() - 1));
+        for word in SHAPE_SEARCH.find_iter(request) {
+            // `mysql` is the value of `db.system` too. In an array the byte `\n` begins the next argument.
+            let is_program = word.pattern().as_usize() >= SHAPES.len() + PHRASES.len();
+            let ends = [" ", "\n", "\"", "'", "\\", ".exe"];
+            if !is_program || after_any(&request[word.end()..], &ends).is_some() {
+                set(word.end() - 1);
+            }
+        }
         let mut buffer = [0; CHUNK_BYTES + OVERLAP_BYTES];
         for start in (0..request.len()).step_by(CHUNK_BYTES) {
             let chunk = &request[start..request.len().min(start + buffer.len())];
@@ -110,7 +119,8 @@ fn may_be_secret(request: &[u8], offset: usize) -> bool {
     // The bytes before a name only add letters, and a name that ends in `token` has a candidate anyway.
     let ending = &request[end.saturating_sub(ENDING_BYTES)..end];
     // `key` alone may be a secret parameter.
-    matches!(after.first(), Some(b'=' | b'%')) || secret_named(ending, Place::Call).is_some()
+    matches!(after, [b'=' | b'%', ..] | [b' ', b'=', ..])
+        || secret_named(ending, Place::Call).is_some()
 }
 
 #[cfg(test)]

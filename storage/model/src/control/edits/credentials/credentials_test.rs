@@ -17,6 +17,7 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
         ChangeReason::SecretHeader,
         r#"curl -H 'Authorization: Bearer «abc»' -H "Cookie: «a=1; b=2»" host
            sent Proxy-Authorization: Basic «YW5uOng=» twice
+           return character(s) in header value: '«k-1\n»', Illegal header value b'«Bearer k\n»'
            map[Accept:[*/*] Authorization:[«Basic YW5u»]]
            Authorization: «Digest user="ann", response="6629"»
            refused Bearer «eyJhbGci.eyJzdWIi.c2ln0», try again
@@ -32,6 +33,10 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            /go?to=https%3A%2F%2Fa%2F%3Ftoken%3D«abc»%26page%3D2&b=1
            /in?user%5Bpassword%5D=«x»&user%5Bname%5D=ann
            /maps?key=«AIzaSyA1234567890abcdefghij»&q=x
+           /callback?state=1&code=«4%2F0AX4XfWh7Yb3kQ9zLm2»&scope=email
+           code=«9f8e7d6c5b4a39281706»&state=1
+           /in?next=%2Fcb%3Fcode%3D«SplxlOBeZQQYbYS6WxSbIA»%26a%3D1&code_verifier=«x»&oauth_verifier=«y»
+           REDISCLI_AUTH=«x» redis-cli ping
            /cart;jsessionid=«1A53»
            Max retries with url: /a?token=«ü1» (Caused by X('/b?token=«x»'))
            {"url":"/a?token=«x»","next":"/a?token="}"#,
@@ -59,7 +64,13 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
         r#"server --db-password=«a;b&c» --port=8080
            server --password «x» --token "«a b»" --api-key --verbose
            java -Djavax.net.ssl.keyStorePassword=«x» -jar a.jar
-           curl -sS -u bob:«x» https://a.example; mysql -h db -p«x» shop | redis-cli -a '«x»' ping
+           curl -sS -u bob:«x» https://a.example; mysql -h db -p«secret» shop | redis-cli -a '«x»' ping
+           sshpass -p «x» ssh -p 22 host mysqldump -p'«a b»' shop
+           docker login -u ann -p «x» && curl https://a.example/login --user=ann:«y»
+           Command '['/usr/bin/mysql', '-uroot', '-p«password»', 'shop']' returned non-zero exit status 1.
+           {"argv": "[\"redis-cli\", \"-a\", \"«a b»\", \"ping\"]"}
+           openssl rsa -passin «pass:x» -in a.pem
+           curl -sSu ann:"«a b»" h; mariadb.exe -p«x»; curl --oauth2-bearer «x» h
            AUTH «hunter2»
            HELLO 3 AUTH default «hunter2» SETNAME a
            CONFIG SET requirepass «hunter2»
@@ -73,13 +84,14 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            {User:ann Password:«hunter2»}
            X-Api-Key: «k-123456»
            password: «plain»
-           <user>ann</user><password>«a b»</password>
+           <user>ann</user><password>«a b»</password><wsse:Password Type="text">«x»</wsse:Password>
            [(b'authorization', b'«Basic YW5u»'), ('x-api-key', '«k»'), ('accept', '*/*')]
            {"name":"DB_PASSWORD","value":"«x»"}
            rejected eyJhbGciOiJIUzI1NiJ9.eyJ«zdWIiOiIxIn0.c2lnbmF0dXJl» at 7
            using sk-proj-«0123456789abcdefghij» and ghp_«0123456789abcdefghij»
-           https://hooks.slack.com/services/«T0000/B0000/abcdefghijkl»?a=1
-           https://api.telegram.org/bot«123456:abcdefghijklmnop»/getMe
+           /services/T«0000/B0000/abcdefghijklmnopqrstuvwx»?a=1
+           https://discord.com/api/webhooks/«1234/0123456789abcdefghij0123456789abcdefghij0123456789abcdefghij»
+           /bot«123456:AAabcdefghijklmnopqrstuvwxyz-123456»/getMe
            bad -----BEGIN RSA PRIVATE KEY-----«\nMIIE\n»-----END RSA PRIVATE KEY----- in a.pem
            {"password": "«cut off»"#,
     ),
@@ -93,6 +105,7 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            CREATE USER 'ann'@'%' IDENTIFIED WITH mysql_native_password BY '«x»'
            ALTER USER ann IDENTIFIED BY «tiger»;
            ALTER ROLE ann WITH ENCRYPTED PASSWORD '«x»' VALID UNTIL 'infinity'
+           PRAGMA key = '«x»'
            SET PASSWORD FOR 'ann'@'%' = '«x»'"#,
     ),
 ];
@@ -118,6 +131,11 @@ const HARMLESS_TEXTS: &str = r#"/list?page_token=abc123&nextToken=abc123&key=use
     cookie: named cookie not present
     password: must be at least 8 characters
     AUTH cache
+    find /var/lib/mysql -print; docker run --name mysql -p3306:3306 image
+    /services/TransactionService/getAllTransactionsOfCustomer /api/webhooks/17/deliveries/4bf92f3577b34da6a3ce929d0e0e4736
+    the header value is too long
+    /orders?code=SUMMER-SALE-2027-EUROPE&country_code=de&error_code=e1234567890123456789x
+    login failed | ssh -p 22 host
     task-proj-0123456789abcdefghij
     mysql -u ann -p shop; curl -u ann https://a.example
     /list?after=eyJpZCI6MTIzNDU2Nzg5MCwidCI6MX0 in pod spandrel-rollout-1a2b3c4d-x7k2p
@@ -280,6 +298,70 @@ fn maps_numbers_and_lists_of_arguments_are_covered() {
 }
 
 #[test]
+fn programs_give_their_short_options_a_meaning_in_arrays_too() {
+    for line in [
+        "/usr/bin/mysql|-uroot|-p«a b»|shop",
+        "mysql|-p|shop",
+        "redis-cli|config|set|requirepass|«x»",
+        "sh|-c|curl h \\\n -u ann:«x»",
+        "mysql|-p«secret»|shop",
+        "login|-password|«x»",
+        "curl|-u|ann:«a b»|https://a.example",
+        "redis-cli|-h|cache|-a|«a b»|ping",
+        "sshpass|-p|«x»|ssh|-p|22",
+        "ssh|-p|22|--token=«x»",
+    ] {
+        let (sent, expected) = sent_and_stored(line);
+        let arguments = pair("args", array(sent.split('|').map(text).collect()));
+        let expected = format!("args=[{}]", expected.replace('|', " "));
+        assert_eq!(stored("", vec![arguments]), expected);
+    }
+}
+
+/// SQLAlchemy puts the values of a failed statement into its exception, and other libraries record them if told to.
+#[test]
+fn the_parameters_that_a_statement_binds_to_secret_columns_are_replaced() {
+    for statement in [
+        "INSERT INTO users (name, \"password\", note) VALUES (concat(?, 'a?'), crypt(?, salt), ?) RETURNING id",
+        "insert into t(name,api_key,note) values(%s,%s,%s) on conflict (name) do nothing",
+        "UPDATE users SET note = $3::text, password = md5($2) WHERE name = $1",
+        "SELECT token FROM t WHERE name = @p0 AND t.token LIKE @p1 LIMIT @p2",
+        "CREATE USER ? IDENTIFIED BY ? COMMENT ?",
+    ] {
+        let values = "('ann', '«a, b)»', 'z')";
+        for rows in [values.to_owned(), format!("[{values}, {values}]")] {
+            let message = format!("failed\n[SQL: {statement}]\n[parameters: {rows}]\n('a', 'b')");
+            let (sent, expected) = sent_and_stored(&message.repeat(2));
+            assert_eq!(
+                stored("", vec![attribute("e", sent)]),
+                format!("e={expected}")
+            );
+        }
+        let sent = vec![
+            attribute("db.query.parameter.0", "ann"),
+            attribute("db.query.parameter.1", "x"),
+            attribute("db.statement", statement),
+            attribute("db.statement.parameters", sent_and_stored(values).0),
+            pair(
+                "db.postgresql.values",
+                array(["ann", "x", "z"].map(text).to_vec()),
+            ),
+        ];
+        let expected = format!(
+            "db.query.parameter.0=ann db.query.parameter.1=*** db.statement={statement} \
+             db.statement.parameters=('ann', '***', 'z') db.postgresql.values=[ann *** z]"
+        );
+        assert_eq!(stored("", sent), expected);
+    }
+    let sent = vec![
+        attribute("db.query.text", "SET a = @p0, pwd = @p1"),
+        attribute("db.query.parameter.@p0", "a"),
+        attribute("db.query.parameter.@p1", "x"),
+    ];
+    assert!(stored("", sent).ends_with("@p0=a db.query.parameter.@p1=***"));
+}
+
+#[test]
 fn every_part_of_a_request_is_covered() {
     const ADDRESS: &str = "GET /a?token=hush";
     let attributes = || vec![attribute("url.full", ADDRESS)];
@@ -414,6 +496,7 @@ fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
         "a://@",
         "?key=.",
         "<pwd>",
+        "<a:pwd ",
         "--pwd -",
         "pwd=x ",
         "pwd=***,",
@@ -422,6 +505,11 @@ fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
         "identified with ",
         ";pwd={",
         "'pwd':{",
+        "curl ",
+        "curl -u ",
+        "mysql '",
+        "[SQL: pwd",
+        "[SQL: pwd=?]\n[parameters: (",
     ];
     for piece in pieces {
         let sent = of_attributes(vec![attribute("note", piece.repeat(400_000 / piece.len()))]);

@@ -5,12 +5,14 @@
 //! A message that is malformed or nested too deeply stays as it is: the scan rejects its spans.
 //!
 //! `candidates` finds suspicious words in the raw bytes, and this file walks only the messages that have a candidate.
-//! `names` judges keys, and `text`, `sql` and `shapes` find credentials within values.
+//! `names` judges keys, and the other modules find credentials within values.
 
 mod candidates;
+mod commands;
 #[cfg(test)]
 mod credentials_test;
 mod names;
+mod parameters;
 mod shapes;
 mod sql;
 mod text;
@@ -21,11 +23,13 @@ use std::ops::Range;
 use memchr::memmem;
 
 use self::candidates::Candidates;
+use self::commands::Command;
 use self::names::{Place, Secret, is_harmless, secret_named};
-use self::text::{Found, credentials_in, is_secret_option};
+use self::parameters::{LIST_KEYS, STATEMENT_KEYS, SecretParameters};
+use self::text::{Found, Search, credentials_in};
 use super::engine::Edited;
 use super::mask::REPLACEMENT;
-use super::message::{merged, put_mark, text_of};
+use super::message::{find_attribute, merged, put_mark, text_of};
 use super::treatment::{Origin, Selection, Treatment};
 use super::{SPAN_NAME, STATUS_MESSAGE};
 use crate::ids::TenantId;
@@ -63,7 +67,7 @@ enum Message {
     Status,
 }
 
-/// What the key of a value says about the value.
+/// The key of a value, and the conclusions from that key.
 #[derive(Clone, Copy)]
 struct Named<'a, 'e> {
     key: &'a [u8],
@@ -80,6 +84,8 @@ struct Remover<'e, 'o> {
     selection: Selection<'e>,
     tenant: &'e TenantId,
     seen: Observer<'o>,
+    /// The parameters of the current span's statement.
+    parameters: SecretParameters,
     /// The removals from the current span, resource or scope.
     changed: ChangedSpans,
     total: ChangedSpans,
@@ -97,6 +103,7 @@ pub(super) fn remove(
         selection,
         tenant,
         seen,
+        parameters: SecretParameters::default(),
         changed: ChangedSpans::default(),
         total: ChangedSpans::default(),
     };
@@ -118,11 +125,21 @@ impl<'e> Remover<'e, '_> {
             );
             self.selection.select(self.tenant, service.ok().flatten());
         }
-        let mut edited = replace_fields(message, |number, field| {
+        if matches!(kind, Message::Span) {
+            self.parameters = self.parameters_of(message).unwrap_or_default();
+        }
+        let edited = replace_fields(message, |number, field| {
             let content = field.bytes().ok()?;
-            self.candidates.first(range_of(content))?;
+            // The value of a parameter has no candidate.
+            if self.parameters.is_empty() {
+                self.candidates.first(range_of(content))?;
+            }
             Some((number, self.field(kind, number, content)?))
-        })?;
+        });
+        if matches!(kind, Message::Span) {
+            self.parameters = SecretParameters::default();
+        }
+        let mut edited = edited?;
         let attributes = match kind {
             Message::Resource => number::RESOURCE_ATTRIBUTES,
             Message::Scope => number::SCOPE_ATTRIBUTES,
@@ -134,6 +151,17 @@ impl<'e> Remover<'e, '_> {
         // Only a message that the scan rejects cannot be marked.
         put_mark(&mut edited, 0, attributes, &changed).ok()?;
         Some(edited)
+    }
+
+    fn parameters_of(&self, span: Reader<'_>) -> Option<SecretParameters> {
+        let statement =
+            find_attribute(span, number::SPAN_ATTRIBUTES, |key, value, _| match value {
+                Value::Text(text) if STATEMENT_KEYS.contains(&key) => Some(text),
+                _ => None,
+            });
+        let statement = statement.ok()??;
+        self.candidates.first(range_of(statement))?;
+        Some(SecretParameters::of(statement.rest()))
     }
 
     fn field(&mut self, parent: Message, number: u32, content: Reader<'_>) -> Option<Vec<u8>> {
@@ -191,11 +219,13 @@ impl<'e> Remover<'e, '_> {
         };
         let own =
             (self.candidates.first(range_of(key_field))).and_then(|_| secret_named(key, place));
+        let bound = self.parameters.in_attribute(key);
         let named = Named {
             key,
             treatment: &treatment,
             secret: own
                 .map(|secret| (secret, rule))
+                .or(bound.map(|secret| (secret, ChangeReason::SecretSql)))
                 .or(map.and_then(|map| map.secret)),
             place,
         };
@@ -236,51 +266,40 @@ impl<'e> Remover<'e, '_> {
         })
     }
 
-    /// An `ArrayValue`, whose elements may be the arguments of a command.
+    /// An `ArrayValue`, whose elements may be the arguments of a command or the parameters of a statement.
     fn array(&mut self, array: Reader<'_>, named: Named<'_, 'e>) -> Option<Vec<u8>> {
-        const RULE: ChangeReason = ChangeReason::SecretArgument;
-        let mut follows_option = false;
+        let (mut command, mut positions) = (Command::default(), 0..);
         replace_fields(array, |number, field| {
             let element = field.bytes().ok().filter(|_| number == number::ENTRIES)?;
+            let position = positions.next().filter(|_| LIST_KEYS.contains(&named.key));
+            let bound = position.and_then(|position| self.parameters.at(position));
+            let secret = (named.secret).or(bound.map(|secret| (secret, ChangeReason::SecretSql)));
             let mut value = Value::Absent;
             walk_any_value(element, 0, &mut value).ok()?;
-            let argument = match value {
-                Value::Text(text) => text.rest(),
-                _ => &[],
-            };
-            let is_value = follows_option && !argument.starts_with(b"--");
-            follows_option = is_secret_option(argument);
-            // The value of `--password=a b` is the whole rest of its element.
-            let equals = argument
-                .starts_with(b"-")
-                .then(|| memchr::memchr(b'=', argument))
-                .flatten();
-            if let Some((option, value)) =
-                equals.map(|equals| (&argument[..equals], &argument[equals + 1..]))
-                && named.secret.is_none()
-                && is_secret_option(option)
-                && !is_harmless(option, value)
+            if let (Value::Text(argument), None) = (value, secret)
+                && let Some(start) = command.credential_in(argument.rest())
             {
                 let found = Found {
-                    range: option.len() + 1..argument.len(),
-                    rule: RULE,
+                    range: start..argument.len(),
+                    rule: ChangeReason::SecretArgument,
                 };
+                let text = self.without(named.key, argument.rest(), [found])?;
                 let mut element = Vec::new();
-                put_bytes_field(
-                    &mut element,
-                    number::TEXT,
-                    &self.without(named.key, argument, [found])?,
-                );
+                put_bytes_field(&mut element, number::TEXT, &text);
                 return Some((number, element));
             }
-            let secret = named
-                .secret
-                .or(is_value.then_some((Secret::Password, RULE)));
             Some((number, self.any_value(element, Named { secret, ..named })?))
         })
     }
 
     fn text(&mut self, key: &[u8], text: Reader<'_>) -> Option<Vec<u8>> {
+        if LIST_KEYS.contains(&key) && !self.parameters.is_empty() {
+            let mut search = Search::new(text.rest());
+            search.bound_rows(text.rest(), &self.parameters);
+            if !search.found.is_empty() {
+                return self.without(key, text.rest(), search.found);
+            }
+        }
         let Range { start, end } = range_of(text);
         let first = self.candidates.first(start..end)?;
         let candidates = successors(Some(first), |last| self.candidates.first(last + 1..end));

@@ -3,7 +3,7 @@
 //! Only the end of a name counts, without case, separators and final digits: `db.password`, `PGPASSWORD` and
 //! `newPassword2` are passwords, but `password.length` and `input_tokens` are not.
 
-/// What a name says about its value.
+/// The kind of credential that a name announces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Secret {
     /// People choose it, so it may be a number or a plain word.
@@ -16,7 +16,7 @@ pub(super) enum Secret {
     Cookie,
 }
 
-/// Where a name stands.
+/// The place of a name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     /// In an address, a header or the arguments of a command, where short names such as `sig` mean credentials too.
@@ -46,6 +46,8 @@ const PASSWORDS: &[&str] = &[
     "storepass",
     "keypass",
     "requirepass",
+    "passin",
+    "passout",
     "secret",
 ];
 /// The endings of tokens, besides `token` and `key`.
@@ -56,6 +58,7 @@ const TOKENS: &[&str] = &[
     "secretkeybase",
     "secretstring",
     "secretvalue",
+    "rediscliauth",
 ];
 /// Further endings of tokens in a [`Place::Call`].
 const TOKENS_IN_CALLS: &[&str] = &[
@@ -66,6 +69,9 @@ const TOKENS_IN_CALLS: &[&str] = &[
     "accesskeyid",
     "sessionid",
     "sessid",
+    "oauthverifier",
+    "codeverifier",
+    "bearer",
 ];
 /// A `token` is secret, unless it follows one of these words.
 const BEFORE_HARMLESS_TOKEN: &[&str] = &[

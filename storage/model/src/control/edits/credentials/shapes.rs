@@ -1,4 +1,4 @@
-//! Finds credentials that no name announces: by the prefix that their issuer gives them, or by the program that takes them.
+//! Finds credentials that no name announces, by the prefix that their issuer gives them.
 
 use memchr::memmem;
 
@@ -10,48 +10,71 @@ pub(super) struct Shape {
     pub(super) prefix: &'static str,
     /// Its characters besides letters, digits, `-` and `_`.
     punctuation: &'static str,
-    least_bytes: usize,
+    /// Judges the characters behind the prefix.
+    is_token: fn(&[u8]) -> bool,
 }
 
-const fn shape(prefix: &'static str, punctuation: &'static str, least_bytes: usize) -> Shape {
+const fn shape(
+    prefix: &'static str,
+    punctuation: &'static str,
+    is_token: fn(&[u8]) -> bool,
+) -> Shape {
     Shape {
         prefix,
         punctuation,
-        least_bytes,
+        is_token,
     }
 }
 
-/// The second part of a JSON Web Token, and tokens of GitHub, GitLab, Slack, Stripe, Anthropic, OpenAI, Google, Telegram and Spandrel.
-pub(super) const SHAPES: [Shape; 12] = [
-    shape(".eyJ", ".", 20),
-    shape("ghp_", "", 20),
-    shape("github_pat_", "", 20),
-    shape("glpat-", "", 20),
-    shape("xoxb-", "", 20),
-    shape("hooks.slack.com/services/", "/", 20),
-    shape("sk_live_", "", 20),
-    shape("sk-ant-", "", 20),
-    shape("sk-proj-", "", 20),
-    shape("AIza", "", 35),
-    shape("api.telegram.org/bot", ":", 20),
-    shape("spandrel-", "", 64),
+/// The second part of a JSON Web Token, and tokens of GitHub, GitLab, Slack, Discord, Stripe, Anthropic, OpenAI, Google,
+/// Telegram and Spandrel. No prefix has a host, because `url.path` has none. A prefix of under four bytes would double the
+/// time of the search.
+pub(super) const SHAPES: [Shape; 13] = [
+    shape(".eyJ", ".", at_least::<20>),
+    shape("ghp_", "", at_least::<20>),
+    shape("github_pat_", "", at_least::<20>),
+    shape("glpat-", "", at_least::<20>),
+    shape("xoxb-", "", at_least::<20>),
+    shape("/services/T", "/", is_webhook::<24>),
+    shape("/webhooks/", "/", is_webhook::<60>),
+    shape("sk_live_", "", at_least::<20>),
+    shape("sk-ant-", "", at_least::<20>),
+    shape("sk-proj-", "", at_least::<20>),
+    shape("AIza", "", at_least::<35>),
+    shape("/bot", ":", is_bot_token),
+    shape("spandrel-", "", at_least::<64>),
 ];
 
-/// Programs with the short option that gives them a credential.
-pub(super) const PROGRAMS: [(&str, &str); 3] =
-    [("curl ", " -u "), ("mysql ", " -p"), ("redis-cli ", " -a ")];
+fn at_least<const BYTES: usize>(token: &[u8]) -> bool {
+    token.len() >= BYTES
+}
+
+fn is_bot_token(token: &[u8]) -> bool {
+    let secret = &token[run(token, |byte| byte.is_ascii_digit())..];
+    secret.starts_with(b":") && secret.len() > 20
+}
+
+/// Whether a path has ids of digits and capitals, and then a secret of this length or more.
+fn is_webhook<const BYTES: usize>(path: &[u8]) -> bool {
+    let mut parts = path.split(|byte| *byte == b'/');
+    let is_id = |part: &[u8]| !part.iter().any(u8::is_ascii_lowercase);
+    parts.next().is_some_and(is_id)
+        && parts
+            .find(|part| !is_id(part))
+            .is_some_and(at_least::<BYTES>)
+}
 
 impl Search<'_> {
-    /// Reads what follows a prefix, a program or the head of a private key that ends at an offset.
+    /// Reads what follows a prefix or the head of a private key that ends at an offset.
     pub(super) fn shape(&mut self, offset: usize) -> Option<()> {
         let (head, rest) = self.text.split_at_checked(offset + 1)?;
         let ends_with = |word: &str| head.ends_with(word.as_bytes());
         let start = head.len();
-        let mut rule = ChangeReason::SecretAttribute;
+        let rule = ChangeReason::SecretAttribute;
         let range = if let Some(shape) = SHAPES.iter().find(|shape| ends_with(shape.prefix)) {
             // `task-proj-` is a word, but an escape such as `%3D` may come first.
             let before = head[..start - shape.prefix.len()].last();
-            if before.is_some_and(u8::is_ascii_lowercase) && !shape.prefix.starts_with('.') {
+            if before.is_some_and(u8::is_ascii_lowercase) && !shape.prefix.starts_with(['.', '/']) {
                 return None;
             }
             let is_inside = |byte: u8| {
@@ -61,25 +84,7 @@ impl Search<'_> {
             };
             let token = &rest[..run(rest, is_inside)];
             self.shapes_end = start + token.len();
-            (token.len() >= shape.least_bytes).then_some(start..self.shapes_end)?
-        } else if let Some((_, option)) = PROGRAMS.iter().find(|(program, _)| ends_with(program)) {
-            if start < self.commands_end {
-                return None;
-            }
-            // With the space behind the program.
-            let command = &self.text[offset..];
-            let command = &command[..run(command, |byte| !b"\n|;".contains(&byte))];
-            self.commands_end = offset + command.len();
-            let value = memmem::find(command, option.as_bytes())? + option.len();
-            let value = value + run(&command[value..], |byte| b"\"'".contains(&byte));
-            let word = &command[value..][..run(&command[value..], |byte| !b" \"'".contains(&byte))];
-            let user = if *option == " -u " {
-                memchr::memchr(b':', word)? + 1
-            } else {
-                0
-            };
-            rule = ChangeReason::SecretArgument;
-            offset + value + user..offset + value + word.len()
+            (shape.is_token)(token).then_some(start..self.shapes_end)?
         } else {
             let body = rest
                 .strip_prefix(b"-----")

@@ -82,7 +82,8 @@ impl<'t> Search<'t> {
             .map(|name| secret_named(name, Place::Elsewhere))
             .collect();
         while let Some(row) = rest.trim_ascii_start().strip_prefix(b"(") {
-            rest = self.row(row, &columns).trim_ascii_start();
+            rest = self.row(row, |column| *columns.get(column)?);
+            rest = rest.trim_ascii_start();
             self.lists_end = self.offset(rest);
             rest = rest.strip_prefix(b",")?;
         }
@@ -90,10 +91,14 @@ impl<'t> Search<'t> {
     }
 
     /// Takes the literals of the secret columns of a row. Returns what follows the row.
-    fn row(&mut self, mut rest: &'t [u8], columns: &[Option<Secret>]) -> &'t [u8] {
+    pub(super) fn row(
+        &mut self,
+        mut rest: &'t [u8],
+        secret_in: impl Fn(usize) -> Option<Secret>,
+    ) -> &'t [u8] {
         let (mut column, mut depth) = (0, 0_usize);
         while let [byte, after @ ..] = rest {
-            let secret = columns.get(column).copied().flatten();
+            let secret = secret_in(column);
             let mut literal = None;
             let mut len = 1;
             match byte {

@@ -1,11 +1,12 @@
 //! Finds credentials in a text: after a name that announces a credential, and before the `@` of an address.
 //!
-//! **Invariant.** The time is linear in the length of the text. A step reads at most [`LOOKAHEAD_BYTES`] beyond the
+//! **Invariant.** The time is linear in the length of the text. A step reads at most four times [`LOOKAHEAD_BYTES`] beyond the
 //! bytes that no later step of its kind reads again.
 
 use std::ops::Range;
 
 use super::REMOVED;
+use super::commands::is_secret_option;
 use super::names::{Place, Secret, is_harmless, secret_named};
 use crate::otlp::report::ChangeReason;
 
@@ -20,7 +21,8 @@ pub(super) struct Found {
     pub(super) rule: ChangeReason,
 }
 
-/// The search in one text. A `rest` in its methods is always an end of `text`. `sql.rs` and `shapes.rs` have further methods.
+/// The search in one text. A `rest` in its methods is always an end of `text`. The other files have further methods.
+#[derive(Default)]
 pub(super) struct Search<'t> {
     pub(super) text: &'t [u8],
     pub(super) is_sql: bool,
@@ -50,19 +52,13 @@ enum Until {
 
 /// The credentials of a text, ordered by their start. They may overlap. `candidates` are ascending offsets in the text.
 pub(super) fn credentials_in(text: &[u8], candidates: impl Iterator<Item = usize>) -> Vec<Found> {
-    let mut search = Search {
-        text,
-        is_sql: super::sql::is_statement(text),
-        names_end: 0,
-        addresses_end: 0,
-        lists_end: 0,
-        shapes_end: 0,
-        commands_end: 0,
-        found: Vec::new(),
-    };
+    let mut search = Search::new(text);
     for offset in candidates {
         if offset >= search.shapes_end {
             search.shape(offset);
+        }
+        if offset >= search.commands_end {
+            search.command(offset);
         }
         if text.get(offset) == Some(&b'@') {
             search.address(offset);
@@ -70,22 +66,20 @@ pub(super) fn credentials_in(text: &[u8], candidates: impl Iterator<Item = usize
             search.name(offset);
         }
     }
+    search.failed_statements();
     search.found.sort_by_key(|found| found.range.start);
     search.found
 }
 
-/// Whether a whole argument of a command is an option that takes a credential, such as `--password`.
-pub(super) fn is_secret_option(argument: &[u8]) -> bool {
-    let is_switch = [&b"--no-"[..], b"--ask-", b"--use-", b"--with-", b"--skip-"]
-        .iter()
-        .any(|prefix| argument.starts_with(prefix));
-    argument.starts_with(b"-")
-        && !is_switch
-        && argument.iter().all(|byte| is_in_name(*byte))
-        && secret_named(argument, Place::Call).is_some()
-}
-
 impl<'t> Search<'t> {
+    pub(super) fn new(text: &'t [u8]) -> Self {
+        Self {
+            text,
+            is_sql: super::sql::is_statement(text),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn offset(&self, rest: &[u8]) -> usize {
         self.text.len() - rest.len()
     }
@@ -127,8 +121,23 @@ impl<'t> Search<'t> {
         {
             return self.redis_password(value);
         }
+        // Python's clients quote a header that they refuse, such as a key with the line end of its file.
+        if name == b"value" && self.text[..start].ends_with(b" header ") {
+            return self.literals(
+                b"",
+                after_any(rest, &[": ", " "])?,
+                ChangeReason::SecretHeader,
+            );
+        }
+        // The key of an encrypted SQLite database.
+        if after_any(self.text, &["pragma "]).is_some() && name.ends_with(b"key") {
+            let value = rest.trim_ascii_start().strip_prefix(b"=")?;
+            return self.literals(b"", value.trim_ascii_start(), ChangeReason::SecretSql);
+        }
         if name.starts_with(b"-") {
-            return is_secret_option(name).then(|| self.argument(name, rest))?;
+            // `-psecret` has ended the reading of its command, maybe with a quote.
+            let has_value = matches!(self.commands_end.checked_sub(end), Some(0 | 1));
+            return (is_secret_option(name) && !has_value).then(|| self.argument(name, rest))?;
         }
         let rest = after_any(rest, &["\\\"", "\"", "'", "`"]).unwrap_or(rest);
         let rest = after_any(rest, &["]", "%5D"]).unwrap_or(rest);
@@ -172,7 +181,15 @@ impl<'t> Search<'t> {
             let is_plain = |byte: &u8| is_in_name(*byte) && *byte != b'.';
             word.len() >= LONG_WORD_BYTES && word.iter().all(is_plain) || word == REMOVED
         };
+        // The codes of OAuth and of Azure Functions, but not those of countries, errors and products.
+        let is_grant = || {
+            let word = first_word(value, until);
+            let is_mixed =
+                word.iter().any(u8::is_ascii_digit) && word.iter().any(u8::is_ascii_lowercase);
+            word.len() >= LONG_WORD_BYTES && is_mixed || word == REMOVED
+        };
         let is_secret = secret_named(name, Place::Call).is_some()
+            || name == b"code" && is_grant()
             || name.eq_ignore_ascii_case(b"key") && is_api_key();
         (is_secret && !is_placeholder(first_word(value, until)))
             .then(|| self.word(name, value, until, ChangeReason::SecretParameter))
@@ -197,7 +214,7 @@ impl<'t> Search<'t> {
     fn named_value(&mut self, place: Range<usize>, secret: Secret, rest: &'t [u8]) -> Option<()> {
         const OPERATORS: [&str; 9] = ["==", "=>", "=", ":=", ":", "!=", "<>", "like ", "in ("];
         let (before, name) = (&self.text[..place.start], &self.text[place.clone()]);
-        if let (Some(b'<'), [b'>', content @ ..]) = (before.last(), rest) {
+        if let Some(content) = element_content(before, rest) {
             let len = run(content, |byte| byte != b'<');
             return (content[len..].starts_with(b"</"))
                 .then(|| self.take(name, content, len, ChangeReason::SecretAttribute));
@@ -398,6 +415,19 @@ impl<'t> Search<'t> {
         (!is_harmless(b"", &self.text[range.clone()]))
             .then(|| self.found.push(Found { range, rule }))
     }
+}
+
+/// The bytes behind the start tag of an XML element, if a name stands in that tag: `<name>` or `<prefix:name a="b">`.
+fn element_content<'t>(before: &[u8], rest: &'t [u8]) -> Option<&'t [u8]> {
+    let before = before.strip_suffix(b":").map_or(before, |prefixed| {
+        let prefix = prefixed.iter().rev().take(LOOKAHEAD_BYTES);
+        &prefixed[..prefixed.len() - prefix.take_while(|byte| is_in_name(**byte)).count()]
+    });
+    (before.ends_with(b"<") && matches!(rest.first(), Some(b'>' | b' '))).then_some(())?;
+    // The type of a password in SOAP is a long address.
+    let tag = &rest[..rest.len().min(4 * LOOKAHEAD_BYTES)];
+    let end = memchr::memchr2(b'>', b'<', tag)?;
+    rest[end..].strip_prefix(b">")
 }
 
 /// The offset of the credential in what stands between `://` and `@`. `None` if that is a user, or a host with a path.

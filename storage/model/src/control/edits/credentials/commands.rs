@@ -1,0 +1,191 @@
+//! Finds the credentials among the arguments of a command, which is an array or a text.
+
+use super::names::{Place, is_harmless, secret_named};
+use super::text::{Found, Search, is_in_name, quoted_len, run};
+use crate::otlp::report::ChangeReason;
+
+/// How an option gives a credential.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// `-px` only. `-p` alone asks for the password.
+    Attached,
+    /// `-p x` or `-px`.
+    Password,
+    /// `-u user:x` or `-uuser:x`.
+    AfterUser,
+}
+
+/// A program with an option whose name does not say that it takes a credential.
+pub(super) struct Program {
+    pub(super) name: &'static str,
+    options: &'static [&'static str],
+    form: Form,
+}
+
+const fn program(name: &'static str, options: &'static [&'static str], form: Form) -> Program {
+    Program {
+        name,
+        options,
+        form,
+    }
+}
+
+impl Program {
+    /// The program with whose name a text ends. `/var/lib/mysql` is a directory.
+    fn named(word: &[u8]) -> Option<&'static Self> {
+        let file = word.strip_suffix(b".exe").unwrap_or(word);
+        PROGRAMS.iter().find(|program| {
+            let before = file.strip_suffix(program.name.as_bytes());
+            before.is_some_and(|before| !before.ends_with(b"/lib/") && !before.ends_with(b"/log/"))
+        })
+    }
+
+    /// The length of the program's option at the start of an argument, also behind other switches as in `-sSu`.
+    fn option_len(&self, argument: &[u8]) -> Option<usize> {
+        let name = &argument[..run(argument, |byte| byte != b'=')];
+        let is_switch = |byte: &u8| self.form == Form::AfterUser && byte.is_ascii_alphabetic();
+        self.options
+            .iter()
+            .find_map(|option| match (option.as_bytes(), name) {
+                (option, _) if name == option => Some(name.len()),
+                // That is a long option, although `-psecret` is not.
+                (_, b"-password") => None,
+                ([b'-', letter], [b'-', first, ..]) if first == letter => Some(2),
+                ([b'-', letter], [b'-', switches @ .., last]) if last == letter => {
+                    switches.iter().all(is_switch).then_some(name.len())
+                }
+                _ => None,
+            })
+    }
+}
+
+/// `login` is the subcommand of `docker`, `podman`, `helm`, `az` and others.
+pub(super) const PROGRAMS: [Program; 10] = [
+    program("curl", &["-u", "--user", "--proxy-user"], Form::AfterUser),
+    program("login", &["-p"], Form::Password),
+    program("mariadb", &["-p"], Form::Attached),
+    program("mongosh", &["-p"], Form::Password),
+    program("mysqladmin", &["-p"], Form::Attached),
+    program("mysqldump", &["-p"], Form::Attached),
+    program("mysql", &["-p"], Form::Attached),
+    program(
+        "redis-cli",
+        &["-a", "AUTH", "auth", "requirepass"],
+        Form::Password,
+    ),
+    program("sqlcmd", &["-P"], Form::Password),
+    program("sshpass", &["-p"], Form::Password),
+];
+
+/// Reads the arguments of a command, one after the other.
+#[derive(Default)]
+pub(super) struct Command {
+    /// The first program, until its credential is found.
+    program: Option<&'static Program>,
+    /// The last argument was an option that lacked its credential.
+    awaited: Option<Form>,
+}
+
+impl Command {
+    /// The offset from which the next argument is a credential.
+    pub(super) fn credential_in(&mut self, argument: &[u8]) -> Option<usize> {
+        let (start, form) = match self.awaited.take() {
+            Some(form) if !argument.starts_with(b"--") => (0, form),
+            _ => self.option(argument)?,
+        };
+        let user_len = match form {
+            Form::AfterUser => memchr::memchr(b':', &argument[start..])? + 1,
+            Form::Attached | Form::Password => 0,
+        };
+        let start = start + user_len;
+        let value = &argument[start..];
+        // As in `docker run --name mysql -p3306:3306`.
+        let are_ports = form == Form::Attached
+            && value.contains(&b':')
+            && value.iter().all(|byte| b"0123456789:".contains(byte));
+        (!is_harmless(b"", value) && !are_ports).then_some(start)
+    }
+
+    /// Reads an argument that is not the value of an option. Returns the offset of a value within the argument.
+    fn option(&mut self, argument: &[u8]) -> Option<(usize, Form)> {
+        let of_program =
+            (self.program).and_then(|program| Some((program.option_len(argument)?, program.form)));
+        self.program = match of_program {
+            Some(_) => None,
+            None => self.program.or_else(|| Program::named(argument)),
+        };
+        let name = &argument[..run(argument, |byte| byte != b'=')];
+        let long = || is_secret_option(name).then_some((name.len(), Form::Password));
+        let (len, form) = of_program.or_else(long)?;
+        if len == argument.len() {
+            self.awaited = (form != Form::Attached).then_some(form);
+            return None;
+        }
+        Some((len + usize::from(argument[len] == b'='), form))
+    }
+}
+
+/// Whether a whole argument is an option that takes a credential, such as `--password`.
+pub(super) fn is_secret_option(argument: &[u8]) -> bool {
+    let is_switch = [&b"--no-"[..], b"--ask-", b"--use-", b"--with-", b"--skip-"]
+        .iter()
+        .any(|prefix| argument.starts_with(prefix));
+    argument.starts_with(b"-")
+        && !is_switch
+        && argument.iter().all(|byte| is_in_name(*byte))
+        && secret_named(argument, Place::Call).is_some()
+}
+
+impl Search<'_> {
+    /// Reads the command whose program ends at an offset: `mysql -px`, or `['mysql', '-px']` as exceptions print it.
+    pub(super) fn command(&mut self, offset: usize) -> Option<()> {
+        let (head, rest) = self.text.split_at_checked(offset + 1)?;
+        let program = Program::named(head)?;
+        let mut rest = rest.strip_prefix(b".exe").unwrap_or(rest);
+        let mut command = Command {
+            program: Some(program),
+            awaited: None,
+        };
+        rest = &rest[run(rest, |byte| b"\\\"'".contains(&byte))..];
+        while command.program.is_some() || command.awaited.is_some() {
+            while let [b'\\', b'\n', after @ ..] | [b' ' | b'\t' | b',' | b'\\', after @ ..] = rest
+            {
+                rest = after;
+            }
+            let (argument, len) = match rest {
+                [] | [b'\n' | b'|' | b';' | b'&' | b']', ..] => break,
+                [quote @ (b'"' | b'\''), content @ ..] => {
+                    rest = content;
+                    let len = run(content, |byte| byte != *quote && byte != b'\n');
+                    (&content[..len], content.len().min(len + 1))
+                }
+                [_, after @ ..] => {
+                    let word = &rest[..=run(after, |byte| !b" \n;\"'".contains(&byte))];
+                    // Quotes may begin within an argument: `-p'a b'`, `ann:"a b"`.
+                    if let ([b'-', _] | [.., b':' | b'='], [quote @ (b'"' | b'\''), content @ ..]) =
+                        (word, &rest[word.len()..])
+                    {
+                        let len =
+                            word.len() + 1 + quoted_len(content, &[*quote], |byte| byte == b'\n');
+                        (&rest[..len], rest.len().min(len + 1))
+                    } else {
+                        (word, word.len())
+                    }
+                }
+            };
+            // JSON within JSON escapes the closing quote.
+            let argument = argument.strip_suffix(b"\\").unwrap_or(argument);
+            if let Some(start) = command.credential_in(argument) {
+                let quotes = run(&argument[start..], |byte| b"\"'".contains(&byte));
+                let place = self.offset(rest);
+                self.found.push(Found {
+                    range: place + start + quotes..place + argument.len(),
+                    rule: ChangeReason::SecretArgument,
+                });
+            }
+            rest = &rest[len..];
+        }
+        self.commands_end = self.offset(rest);
+        Some(())
+    }
+}
