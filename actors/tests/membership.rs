@@ -187,6 +187,20 @@ async fn nodes_that_do_not_fit_the_cluster_are_refused() {
     first.stop().await;
 }
 
+/// Each of two nodes saw that the other would stay, so both left.
+#[tokio::test(start_paused = true)]
+async fn of_two_nodes_that_leave_at_once_only_one_may_if_the_replicas_need_the_other() {
+    let mut cluster = Cluster::new();
+    cluster.replication = 2;
+    let [first, second, third] = cluster.three().await;
+    same_state(&[&first, &second, &third]).await;
+    let admins = [second.admin(), third.admin()];
+    let outcomes = tokio::join!(admins[0].leave_node(false), admins[1].leave_node(false));
+    let refusals = [outcomes.0, outcomes.1].into_iter().filter_map(Result::err);
+    assert_eq!(Vec::from_iter(refusals.map(|error| error.code)), ["loss"]);
+    stop_all([first, second, third]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_leaves_and_is_removed() {
     let cluster = Cluster::new();

@@ -63,7 +63,8 @@ impl Member {
 
     /// Marks this node as draining, so that it hands over its shards.
     pub(crate) async fn leave(&self, accepts_loss: bool) -> Result<(), PortError> {
-        let (this, state) = (self.node(), self.settings.state());
+        let this = self.node();
+        let state = self.settings.linearizable().await.map_err(unavailable)?;
         let up = |(id, node): (&NodeId, &spandrel_raft::state::NodeRecord)| {
             *id != this && node.state == NodeState::Up
         };
@@ -89,13 +90,17 @@ impl Member {
             );
             return Err(refused("loss", message));
         }
-        let command = Command::SetNodeState {
+        let command = Command::Drain {
             node: this,
-            expected_incarnation: record.incarnation,
-            expected: record.state,
-            state: NodeState::Draining,
+            expected_epoch: state.epoch,
         };
-        self.settings.propose(command).await.map_err(unavailable)?;
+        match self.settings.propose(command).await {
+            // Another node may have begun to leave, so all is checked again.
+            Err(ProposeError::Conflict(Conflict::Changed { .. })) => {
+                return Box::pin(self.leave(accepts_loss)).await;
+            }
+            outcome => outcome.map_err(unavailable)?,
+        };
         tracing::info!(node = this.0, "this node leaves: it takes no new shards");
         Ok(())
     }

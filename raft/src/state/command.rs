@@ -123,6 +123,13 @@ pub enum Command {
     },
     /// An operator changes a setting.
     Change(Box<Change>),
+    /// A node begins to leave. The proposer has checked that enough nodes stay, so the states of all nodes are compared.
+    Drain {
+        /// The node.
+        node: NodeId,
+        /// The epoch, as the proposer has seen it.
+        expected_epoch: u64,
+    },
 }
 
 impl Command {
@@ -142,6 +149,7 @@ impl Command {
                 | Self::RegisterNode(_)
                 | Self::RegisterStart { .. }
                 | Self::SetNodeState { .. }
+                | Self::Drain { .. }
                 | Self::RemoveNode { .. }
                 | Self::StartShards { .. }
                 | Self::SetShards { .. }
@@ -177,6 +185,7 @@ impl Command {
             Self::AddJoinToken { .. } => "add join token",
             Self::RenewStartId { .. } => "renew start id",
             Self::Change(_) => "change",
+            Self::Drain { .. } => "drain node",
         }
     }
 }

@@ -58,6 +58,10 @@ impl ClusterState {
                 expected,
                 state,
             } => self.set_node_state(*node, *expected_incarnation, *expected, *state),
+            Command::Drain {
+                node,
+                expected_epoch,
+            } => self.drain(*node, *expected_epoch),
             Command::RemoveNode {
                 node,
                 expected_incarnation,

@@ -168,6 +168,15 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
+    pub(super) fn drain(&mut self, node: NodeId, expected_epoch: u64) -> Result<Applied, Conflict> {
+        unchanged("placement", expected_epoch, self.epoch)?;
+        let known = self
+            .nodes
+            .get(&node)
+            .ok_or(Conflict::UnknownNode { node })?;
+        self.set_node_state(node, known.incarnation, known.state, NodeState::Draining)
+    }
+
     pub(super) fn remove_node(
         &mut self,
         node: NodeId,
