@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::Bucket;
-use spandrel_model::settings::{ClusterSetting, ColdDay, ColdSweeps, ColdTier, Difference, Update};
-use spandrel_model::tenancy::Author;
+use spandrel_model::settings::{ClusterSetting, ColdDay, ColdSweeps, ColdTier, Update};
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::{Manifest, names};
 
@@ -132,11 +131,7 @@ impl ColdNode {
 
     /// Replicates changes that the node makes by itself. They do not enter the record of changes.
     pub(super) async fn store_unrecorded(&self, updates: &[Update]) -> Result<(), ColdError> {
-        let (author, difference) = (Author::default(), Difference::default());
-        Ok(self
-            .changes
-            .store_all(&author, updates, &difference)
-            .await?)
+        Ok(self.changes.store_unrecorded(updates).await?)
     }
 
     /// Has the hours before this one moved, because this node needs the room.

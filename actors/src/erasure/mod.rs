@@ -21,8 +21,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_model::settings::{Difference, Update};
-use spandrel_model::tenancy::{Author, Erasure, ErasureReport, ErasureStep};
+use spandrel_model::settings::Update;
+use spandrel_model::tenancy::{Erasure, ErasureReport, ErasureStep};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Shared, Stage};
@@ -242,14 +242,12 @@ impl Progress<'_> {
         let state = self.eraser.state();
         match Update::named(&*state, &self.name, Some(&self.report)) {
             Ok(update) if update.is_in_force => true,
-            Ok(update) => {
-                let (author, unrecorded) = (Author::default(), Difference::default());
-                let changes = &self.eraser.changes;
-                changes
-                    .store_all(&author, &[update], &unrecorded)
-                    .await
-                    .is_ok()
-            }
+            Ok(update) => self
+                .eraser
+                .changes
+                .store_unrecorded(&[update])
+                .await
+                .is_ok(),
             Err(_) => false,
         }
     }

@@ -41,7 +41,8 @@ impl Changes {
             current: (self.env.secret)(),
             previous: None,
         };
-        self.store_unrecorded(Update::new(&*state, &first)?).await
+        self.store_unrecorded(&[Update::new(&*state, &first)?])
+            .await
     }
 
     /// While this node leads, it replaces the derived secret of an upgraded cluster, and ends a replacement that was
@@ -61,7 +62,7 @@ impl Changes {
             let settled = async {
                 let state = self.state_of_all().await?;
                 if LinkSecret::in_force(&state).is_none() {
-                    self.store_unrecorded(self.successor(&state)?).await?;
+                    self.store_unrecorded(&[self.successor(&state)?]).await?;
                 }
                 self.end_previous_secret().await
             };
@@ -97,12 +98,7 @@ impl Changes {
             previous: None,
             ..both
         };
-        self.store_unrecorded(Update::new(&state, &alone)?).await
-    }
-
-    async fn store_unrecorded(&self, update: Update) -> Result<(), PortError> {
-        self.store_all(&Author::default(), &[update], &Difference::default())
-            .await
+        self.store_unrecorded(&[Update::new(&state, &alone)?]).await
     }
 
     /// The newest settings, once every member has applied them.

@@ -9,7 +9,7 @@ use metrics::counter;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::future::{BoxFuture, PortFuture};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::settings::{ClusterSetting, Difference, Kind, Stored, StoredSettings, Update};
+use spandrel_model::settings::{ClusterSetting, Kind, Stored, StoredSettings, Update};
 use spandrel_model::tenancy::{
     Access, AccessRules, AccessSetting, AccessToken, AccessView, AllowedSamplers, AuditView,
     Author, Caller, JoinToken, KnownToken, LOCAL_TOKEN_PREFIX, Logouts, NewToken, NewTokenRequest,
@@ -251,10 +251,8 @@ impl Access for AccessPort {
             };
             let mut logouts = Logouts::named(&*state, session.token_id).unwrap_or_default();
             logouts.add(session.expires, now);
-            let mut update = Update::named(&*state, session.token_id, Some(&logouts))?;
-            // Logouts must not push the changes of operators out of the record.
-            update.difference = Difference::default();
-            self.changes.store(&Author::default(), update).await
+            let update = Update::named(&*state, session.token_id, Some(&logouts))?;
+            self.changes.store_unrecorded(&[update]).await
         })
     }
 

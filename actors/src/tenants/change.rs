@@ -53,6 +53,12 @@ impl Changes {
         self.propose(author, action, difference).await
     }
 
+    /// Replicates updates that no operator has asked for. They would push the changes of operators out of the record.
+    pub(crate) async fn store_unrecorded(&self, updates: &[Update]) -> Result<(), PortError> {
+        self.store_all(&Author::default(), updates, &Difference::default())
+            .await
+    }
+
     /// Makes a tenant known.
     pub(crate) async fn create_tenant(
         &self,

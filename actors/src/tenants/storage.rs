@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
-use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
-use spandrel_model::tenancy::{Author, DeletedTenant, KeptFrom, Limit, TenantLimits};
+use spandrel_model::settings::{ClusterSetting, Kind, StoredSettings, Update};
+use spandrel_model::tenancy::{DeletedTenant, KeptFrom, Limit, TenantLimits};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{ArchivedBytes, HourBytes, copies};
 use spandrel_runtime::{Quotas, Shared, Stage, wire};
@@ -43,18 +43,12 @@ impl StorageLimits {
         for node in state.nodes.keys() {
             self.add_hours_of(*node, &state, &mut hours).await;
         }
-        let author = Author {
-            token: "stored_bytes".to_owned(),
-            address: String::new(),
-        };
-        // Only logged: hourly changes would push those of operators out of the record.
-        let unrecorded = Difference::default();
         let Some(hours) = self.with_archives(&state, &limits, hours).await else {
             return;
         };
         let updates = self.updates(&state, &limits, hours);
         for some in command_groups(&updates) {
-            if let Err(error) = self.changes.store_all(&author, some, &unrecorded).await {
+            if let Err(error) = self.changes.store_unrecorded(some).await {
                 tracing::warn!(%error, "the limits on stored bytes are not enforced: the next attempt is soon");
             }
         }

@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 use spandrel_model::cluster::DiskShortage;
 use spandrel_model::disk_forecast::{BlockSize, DiskForecast, DiskUse};
 use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
-use spandrel_model::settings::{ClusterSetting, Difference, Thinning, Update};
-use spandrel_model::tenancy::Author;
+use spandrel_model::settings::{ClusterSetting, Thinning, Update};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
@@ -90,12 +89,7 @@ impl Thinner {
             env: self.shared.env.clone(),
             member: self.peers.member.clone(),
         };
-        // Only logged: these changes would push those of operators out of the record.
-        let (author, unrecorded) = (Author::default(), Difference::default());
-        match (
-            changes.store_all(&author, &[update], &unrecorded).await,
-            next,
-        ) {
+        match (changes.store_unrecorded(&[update]).await, next) {
             (Err(error), _) => tracing::warn!(%error, "the forecast of the disks is not stored"),
             (Ok(()), None) => tracing::info!("the retention fits all disks again"),
             (Ok(()), Some(next)) => tracing::warn!(
