@@ -71,7 +71,11 @@ pub(super) fn check(
     written.with_context(|| format!("{} cannot be written", path.display()))
 }
 
-/// `None` at the first start of a directory, and at the first after an upgrade.
+/// Whether this is the first start of a directory, or the first after an upgrade.
+pub(super) fn is_first_start(options: &NodeStartOptions) -> bool {
+    !options.data_dir.join(FILE).exists()
+}
+
 fn read(path: &Path) -> Option<BTreeMap<String, String>> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
@@ -123,7 +127,7 @@ fn flag(
                 name,
                 given: given.to_owned(),
                 stored: if is_same { given } else { "another policy" }.to_owned(),
-                // Of two other policies, either may keep more.
+                // Two policies other than `--keep-all` cannot be compared.
                 is_safer: policy_yaml == PolicyFile::without_version(KEEP_ALL_POLICY),
                 command: Some("policy apply FILE".to_owned()),
             }

@@ -102,7 +102,11 @@ pub async fn run(
     let access = node.access(local_token.token());
     // A new cluster uses the given settings; an existing one has its own.
     let is_new = founds && (node.recovery.created || founding.is_unfinished());
-    store_access(&options, &node, is_new).await?;
+    if is_new {
+        found_access(&options, &node).await?;
+    } else if !node.recovery.created && founding_flags::is_first_start(&options) {
+        keep_open(&options, &node).await?;
+    }
     founding.end()?;
     if let Err(refusal) = founding_flags::check(&options, &policy_yaml, &node.cluster()) {
         node.stop().await;
@@ -289,25 +293,30 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
     })
 }
 
-/// Stores the access mode of a new cluster, and the choice of an upgraded cluster that was founded with `--access open`.
-async fn store_access(options: &NodeStartOptions, node: &Node, is_new: bool) -> anyhow::Result<()> {
+/// Gives a new cluster its access mode.
+async fn found_access(options: &NodeStartOptions, node: &Node) -> anyhow::Result<()> {
     let cluster = node.cluster();
-    let is_given = options.given_seeds.contains(&"access");
-    let is_due = if is_new {
-        // A cluster from a cold store has the mode of the old cluster.
-        is_given || ColdOrigin::in_force(&*cluster).is_none()
-    } else {
-        options.access == AccessMode::Open.into() && cluster.document(Kind::ACCESS, "").is_none()
-    };
-    if !is_due {
+    // A cluster from a cold store has the mode of the old cluster.
+    if !options.given_seeds.contains(&"access") && ColdOrigin::in_force(&*cluster).is_some() {
         return Ok(());
     }
     let mut update = Update::new(&*cluster, &options.access)?;
     // Nobody has changed anything that the record of changes should have.
     update.difference = Difference::default();
     let stored = node.admin().store(&Author::default(), update).await;
-    // The other nodes of an upgraded cluster do the same, and one of them may have been first.
-    if !is_new && node.cluster().document(Kind::ACCESS, "").is_some() {
+    stored.context("the access mode cannot be set")
+}
+
+/// Release 0.3 stored no mode for `--access open`, so the first start after the upgrade stores that choice.
+async fn keep_open(options: &NodeStartOptions, node: &Node) -> anyhow::Result<()> {
+    let has_mode = || node.cluster().document(Kind::ACCESS, "").is_some();
+    if options.access != AccessMode::Open.into() || has_mode() {
+        return Ok(());
+    }
+    let update = Update::new(&*node.cluster(), &options.access)?;
+    let stored = node.admin().store(&Author::default(), update).await;
+    // The other nodes do the same, and one of them may have been first.
+    if has_mode() {
         return Ok(());
     }
     stored.context("the access mode cannot be set")
@@ -428,4 +437,38 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
             _ = terminate.recv() => {}
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::settings::ClusterSetting;
+
+    use super::*;
+    use crate::config::NodeSettings;
+    use crate::system_clock::SystemClock;
+
+    /// All nodes of an upgraded cluster stored `--access open` at once, and only the first node started.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn two_starts_may_store_the_open_mode_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let free_port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr();
+        let settings = NodeSettings {
+            data_dir: Some(dir.path().to_owned()),
+            link_addr: free_port.ok(),
+            access: Some(AccessMode::Open.into()),
+            ..NodeSettings::default()
+        };
+        let options = settings.resolve().unwrap();
+        let env = environment(&options, Arc::new(SystemClock), "token");
+        let start = node_options(&options, NodeStart::Found).unwrap();
+        let node = Node::start(start, env).await.unwrap();
+        let store = || keep_open(&options, &node);
+
+        tokio::try_join!(store(), store()).unwrap();
+        assert_eq!(
+            AccessSetting::in_force(&*node.cluster()),
+            Some(options.access)
+        );
+        node.stop().await;
+    }
 }

@@ -380,7 +380,9 @@ impl FileSetting for SignIn {
             warnings.push("the file has no `groups`, so every user is refused".to_owned());
         }
         warnings.extend(self.warning_of_names());
-        if AccessSetting::in_force(cluster) != Some(AccessMode::Always.into()) {
+        if let Some(AccessSetting::Chosen(AccessMode::Open | AccessMode::Remote)) =
+            AccessSetting::in_force(cluster)
+        {
             warnings.push("requests that go around the proxy may read every tenant without a token: `spandrel access set always` closes that".to_owned());
         }
         warnings
