@@ -129,7 +129,7 @@ impl ColdNode {
     }
 
     /// The first object of the manifests and their archives that a copy of the store lacks.
-    async fn missing_in(&self, store: &Store) -> Result<Option<String>, ColdError> {
+    pub(super) async fn missing_in(&self, store: &Store) -> Result<Option<String>, ColdError> {
         for hours in by_day(self.settings().manifests.keys()) {
             for gap in self.gaps(store, &hours, &BTreeSet::new()).await? {
                 if gap.lacks_manifest {

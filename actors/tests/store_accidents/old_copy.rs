@@ -300,6 +300,30 @@ async fn a_backup_without_a_revision_adopts_the_store_by_its_url() {
     copy.node.stop().await;
 }
 
+/// `cold on` refused an old copy of the store, but `cold adopt` took the copy, and the later traces were out of reach.
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_of_the_store_is_adopted_only_with_consent() {
+    const OLD: &str = "memory://old";
+    let (cluster, node, store) = production().await;
+    let copy_store = || *cluster.stores.at(OLD).objects.lock() = store.objects.lock().clone();
+    let request = |url: &str, accepts_loss| AdoptRequest {
+        url: Some(url.to_owned()),
+        accepts_loss,
+        ..AdoptRequest::default()
+    };
+    copy_store();
+    keep(&[&node], &shop(), 4).await;
+    move_now(&node.node).await;
+
+    let refused = adopt(&node, request(OLD, false)).await;
+    assert!(refused.unwrap_err().contains("--i-accept-loss"));
+    assert_eq!(found(&node, 1..=4).await, [1, 2, 3, 4]);
+    copy_store();
+    adopt(&node, request(OLD, false)).await.unwrap();
+    assert_eq!(found(&node, 1..=4).await, [1, 2, 3, 4]);
+    node.node.stop().await;
+}
+
 /// A drill of `node recover` took production's store, and production could not get it back.
 #[tokio::test(start_paused = true)]
 async fn a_recovered_copy_takes_the_store_only_on_request_and_can_lose_it_again() {

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use spandrel_model::cold::AdoptRequest;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::settings::{Adoption, ClusterSetting, ColdTier, Difference, Kind, Update};
+use spandrel_model::settings::{
+    Adoption, ClusterSetting, ColdTier, Difference, Kind, OwnRevisions, Update,
+};
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
+use spandrel_runtime::Store;
 use spandrel_storage::archive::SavedSettings;
 
 use crate::cold::ColdNode;
@@ -31,6 +34,7 @@ impl ColdNode {
                 "the cluster has no store: name it, as in `spandrel cold adopt URL`",
             )
         })?;
+        let is_other = request.url.is_some() && request.url != tier.url;
         tier.url = request.url.clone().or(tier.url);
         let store = self
             .shared
@@ -44,6 +48,9 @@ impl ColdNode {
             owner if request.takes_over => owner,
             owner => return Err(ColdError::OtherOwner(owner).into()),
         };
+        if is_other && !request.accepts_loss {
+            self.check_copy(&state, &store).await?;
+        }
         let adoption = Adoption {
             cluster: state.cluster_id,
             is_by_command: true,
@@ -60,6 +67,21 @@ impl ColdNode {
             after: self.shared.cold.shown_url(tier.url.as_deref()),
         };
         self.changes.store_all(author, &updates, &difference).await
+    }
+
+    /// Another store must have all archives of the cluster, unless the store is newer and has replaced some.
+    async fn check_copy(&self, state: &ClusterState, store: &Store) -> Result<(), PortError> {
+        let stored = store.revisions().await.map_err(ColdError::from)?.pop();
+        let own = OwnRevisions::in_force(state).map(|own| own.newest.number);
+        if stored.map(|revision| revision.number) > own {
+            return Ok(());
+        }
+        self.missing_in(store).await?.map_or(Ok(()), |object| {
+            let message = format!(
+                "this store lacks `{object}`, as an old or partial copy would, so stored traces may be out of reach. Copy all objects of the cluster's store, or confirm it with --i-accept-loss"
+            );
+            Err(PortError::new(ErrorClass::Invalid, "loss", message))
+        })
     }
 
     /// The work that the command waits for. Returns its errors.

@@ -67,7 +67,7 @@ pub struct AdoptRequest {
     pub url: Option<String>,
     /// The store may be taken from a cluster with another id.
     pub takes_over: bool,
-    /// The store may lack its settings, so that its archives expire by the cluster's retentions.
+    /// The store may lack archives of the cluster, or its settings, so that its archives expire by the cluster's retentions.
     pub accepts_loss: bool,
 }
 
