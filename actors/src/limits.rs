@@ -297,9 +297,13 @@ pub const DRY_RUN_RETRY_MS: u64 = 10_000;
 pub const MAX_DRY_RUN_OPERATION_KEYS: usize = 20_000;
 /// Blocks whose pages give the disk bytes of a span: the current one may be nearly empty.
 pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;
-/// Milliseconds in which a request of an erasure reads its traces for their names. It must end within a client's 10 s.
+/// Milliseconds that a request of an erasure waits for the next of its traces, which it reads for their names.
 pub const ERASURE_READ_MS: u64 = 5_000;
-/// Traces that it reads at once, so that the delays of an object store overlap.
+/// Most texts of a request that erases names: each is compared with every name in the counts.
+pub const MAX_ERASED_TEXTS: usize = 100;
+/// The names that such a request lists when it asks for consent.
+pub const SHOWN_ERASED_NAMES: usize = 10;
+/// Traces that a request of an erasure reads at once, so that the delays of an object store overlap.
 pub const ERASURE_READS_AT_ONCE: usize = 8;
 /// Milliseconds between two looks for blocks that have only summaries of a deleted tenant.
 pub const DELETED_SUMMARIES_MS: u64 = 10_000;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use spandrel_model::batch::SpanKind;
 use spandrel_model::cold::AdoptRequest;
@@ -377,4 +378,91 @@ async fn a_name_leaves_the_counts_of_all_nodes_with_its_last_trace() {
         assert!(!format!("{totals:?}").contains(SECRET), "{totals:?}");
     }
     stop_all([first.node, second.node, third.node]).await;
+}
+
+/// A request read its traces for five seconds, and the names of the other traces stayed.
+#[tokio::test(start_paused = true)]
+async fn the_names_of_all_traces_leave_the_counts_however_slow_the_store_is() {
+    let cluster = Cluster::new();
+    let nodes = three(&cluster).await;
+    let traces = Vec::from_iter(1..=64);
+    for of_hour in traces.chunks(8) {
+        let named = |trace: &u8| Sent {
+            name: format!("{SECRET}-{trace}").leak(),
+            kind: SpanKind::Server,
+            ..span(*trace, 1, 0)
+        };
+        nodes[0]
+            .send(&shop(), &Vec::from_iter(of_hour.iter().map(named)))
+            .await;
+        pass(15).await;
+        cluster.clock.jump(HOUR);
+    }
+    move_now(&nodes[0].node).await;
+    pass(600).await;
+    assert!(places(&cluster, &[1]).contains("1/counts"));
+
+    let (store, began) = (cluster.stores.at(URL), tokio::time::Instant::now());
+    *store.read_delay.lock() = Some(Duration::from_millis(1_500));
+    assert_eq!(erase(&nodes[0], &traces).await.unwrap(), 0);
+    assert!(
+        began.elapsed() > Duration::from_secs(6),
+        "too fast for this test"
+    );
+    *store.read_delay.lock() = None;
+    await_end(&nodes[0]).await;
+    assert!(
+        !places(&cluster, &[1, 2, 3])
+            .iter()
+            .any(|place| place.ends_with("counts"))
+    );
+    stop_all(nodes.map(|node| node.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_is_erased_from_the_counts_of_one_tenant_without_its_trace() {
+    let cluster = Cluster::new();
+    let nodes = three(&cluster).await;
+    let server = |trace, name| Sent {
+        name,
+        kind: SpanKind::Server,
+        ..span(trace, 1, 0)
+    };
+    for tenant in [shop(), TenantId::default()] {
+        nodes[0]
+            .send(&tenant, &[server(1, "cart"), server(2, SECRET)])
+            .await;
+    }
+    pass(30).await;
+    let erase = async |text: &str, accepts_loss| {
+        let (tenants, author) = (nodes[1].node.tenants(), Author::default());
+        let texts = [text.to_owned()];
+        tenants
+            .erase_names(&author, &shop(), &texts, accepts_loss)
+            .await
+    };
+    let part = &SECRET[2..9];
+    let unasked = erase(part, false).await.unwrap_err();
+    assert!(
+        unasked
+            .message
+            .contains(&format!("1 name for good, such as [{SECRET:?}]"))
+    );
+    let absent = erase("absent", true).await.unwrap_err();
+    assert!(absent.message.starts_with("no name"));
+    erase(part, true).await.unwrap();
+    await_end(&nodes[0]).await;
+
+    let left = ["shop cart 1", "shop (other) 1"].map(str::to_owned);
+    let mut of_other_tenant = String::new();
+    for node in &nodes {
+        assert_eq!(operations(node).await, left.clone().into());
+        let query = node.node.query();
+        let totals = query.service_totals(&shop()).await.unwrap();
+        assert!(!format!("{totals:?}").contains(SECRET), "{totals:?}");
+        of_other_tenant += &format!("{:?}", query.service_totals(&TenantId::default()).await);
+    }
+    assert!(of_other_tenant.contains(SECRET), "{of_other_tenant}");
+    assert!(nodes[2].find(&shop(), 2).await.is_some());
+    stop_all(nodes.map(|node| node.node)).await;
 }

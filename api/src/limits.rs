@@ -86,6 +86,8 @@ pub const NO_CREDIT_RETRY_MS: u64 = 1_000;
 pub const DEFAULT_QUERY_TIMEOUT_MS: u64 = 10_000;
 /// Milliseconds of its timeout, up to half, that the client keeps for the last step of a busy node and for the way back.
 pub const LEAST_CLIENT_MARGIN_MS: u64 = 500;
+/// Milliseconds that the client gives an erasure at least, because the node first reads the traces, maybe from a slow store.
+pub const LEAST_ERASE_TIMEOUT_MS: u64 = 300_000;
 /// Milliseconds of work beyond which series and cost read a sample, if the request has no timeout: somebody waits for a panel.
 pub const DEFAULT_SAMPLE_BEYOND_MS: u64 = 1_500;
 /// With a timeout, that divided by this. Under load a scan gets only half of the cores.

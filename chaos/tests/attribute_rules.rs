@@ -134,7 +134,7 @@ async fn rules_warn_of_mistakes_and_keep_secrets_out() {
         1.0
     );
 
-    // What `rules show` prints is a file of rules.
+    // The output of `rules show` is a file of rules.
     let shown = run(&node, &["rules", "show"], None).await;
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("#   secret_sql: "), "{shown}");

@@ -165,7 +165,7 @@ fn main() {
         (first.0..now.0).for_each(|it| save_minute(&origin, &services, Minute(it), &mut random));
         let (mut partial, mut has_more) = (Partial::default(), true);
         while has_more {
-            let (known, begun) = (store.overview(), (partial.key, partial.bytes.len()));
+            let (known, begun) = (store.overview(), partial.begun());
             let copied = origin
                 .records_after(&known.revisions, begun, 512 << 10)
                 .unwrap();

@@ -154,11 +154,13 @@ fn request(overview: &Overview, partial: &Partial) -> CountsPull {
             revision
         },
     });
-    let (origin, revision) = partial.key;
+    let begun = partial.begun();
+    let (origin, revision) = begun.key;
     CountsPull {
         known: known.collect(),
         begun: Some(CountsRevision { origin, revision }),
-        begun_bytes: partial.bytes.len() as u64,
+        begun_bytes: begun.len as u64,
+        begun_hash: begun.hash,
         saves_first: false,
     }
 }

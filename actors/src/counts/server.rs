@@ -8,7 +8,7 @@ use spandrel_runtime::wire::counts_request::Body;
 use spandrel_runtime::wire::{
     CountsBacklog, CountsPart, CountsPiece, CountsPull, CountsRequest, CountsRevision,
 };
-use spandrel_storage::counts::Piece;
+use spandrel_storage::counts::{Begun, Piece};
 
 use super::CountsNode;
 use super::mirror::{Pulled, Wanted};
@@ -51,8 +51,11 @@ impl CountsNode {
                 .map(|it| (it.origin, it.revision))
                 .collect();
             let begun = pull.begun.unwrap_or_default();
-            let begun_bytes = usize::try_from(pull.begun_bytes).unwrap_or(0);
-            let begun = ((begun.origin, begun.revision), begun_bytes);
+            let begun = Begun {
+                key: (begun.origin, begun.revision),
+                len: usize::try_from(pull.begun_bytes).unwrap_or(0),
+                hash: pull.begun_hash,
+            };
             shared
                 .counts
                 .store

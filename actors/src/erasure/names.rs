@@ -1,5 +1,6 @@
 //! Finds the names that only the traces of a request have in the counts. It must read the traces before they are hidden.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use spandrel_assembler::Recount;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::ports::{Query, TraceAbsence, TraceLookup};
-use spandrel_model::services::{ListedNames, Minute, NameUses};
+use spandrel_model::services::{ListedNames, Minute, NameUses, RowKey, Subject, names_containing};
 use spandrel_model::tenancy::ErasedList;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Shared, Stage};
@@ -30,14 +31,15 @@ pub(super) struct FoundNames {
     erased: NameUses,
     /// The uses of the same names by all traces.
     counted: NameUses,
-    /// The traces whose names may stay, because they or the counts could not be read in time.
+    /// The traces whose names may stay, because they or the counts could not be read.
     pub(super) unread: usize,
 }
 
 impl NameFinder {
-    /// Never fails, because the traces must be hidden all the same.
+    /// Reads for as long as traces come. Never fails, because the traces must be hidden all the same.
     pub(super) async fn find(&self, tenant: &TenantId, traces: &[TraceId]) -> FoundNames {
-        let deadline = Instant::now() + Duration::from_millis(ERASURE_READ_MS);
+        let patience = Duration::from_millis(ERASURE_READ_MS);
+        let mut deadline = Instant::now() + patience;
         let mut reads = stream::iter(traces.iter().copied())
             .map(|trace_id| self.read(tenant, trace_id))
             .buffer_unordered(ERASURE_READS_AT_ONCE)
@@ -47,6 +49,7 @@ impl NameFinder {
             if let Some((uses, is_whole)) = read {
                 erased.merge(uses);
                 unread -= usize::from(is_whole);
+                deadline = Instant::now() + patience;
             }
         }
         drop(reads);
@@ -87,45 +90,72 @@ impl NameFinder {
         Some((uses.await, trace.is_complete()))
     }
 
-    /// Adds the uses by all traces. Counts that lack other traces would make shared names look sole.
-    async fn count(&self, tenant: &TenantId, mut uses: NameUses) -> Option<NameUses> {
+    /// Adds the uses by all traces.
+    async fn count(&self, tenant: &TenantId, uses: NameUses) -> Option<NameUses> {
         if uses.is_empty() {
             return Some(uses);
         }
+        self.fold_counts(tenant, uses, NameUses::add_to_listed)
+            .await
+    }
+
+    /// The counted names that contain one of these texts; at most one name more than `room`.
+    pub(super) async fn containing(
+        &self,
+        tenant: &TenantId,
+        texts: &[String],
+        room: usize,
+    ) -> Option<BTreeSet<Vec<u8>>> {
+        let texts = texts.to_vec();
+        self.fold_counts(tenant, BTreeSet::new(), move |names, _, key, _| {
+            for name in names_containing(key, &texts) {
+                if names.len() <= room && !names.contains(name) {
+                    names.insert(name.to_vec());
+                }
+            }
+        })
+        .await
+    }
+
+    /// Reads all counts of a tenant. `None` if this node lacks some, because shared names would look sole.
+    async fn fold_counts<T: Send + 'static>(
+        &self,
+        tenant: &TenantId,
+        mut sum: T,
+        add: impl Fn(&mut T, Subject, RowKey<'_>, u64) + Send + 'static,
+    ) -> Option<T> {
         let patience = Duration::from_millis(COUNTS_CALL_MS);
         let _ = timeout(patience, self.counts.gather()).await;
         self.counts.has_copies().then_some(())?;
         let (shared, tenant) = (Arc::clone(&self.shared), tenant.clone());
-        let add = move || {
-            let erased = shared.storage.journal.erased();
-            let added = shared
-                .counts
-                .store
-                .add_uses(&tenant, &erased.names, &mut uses);
-            added.ok().map(|()| uses)
+        let read = move || {
+            let (store, erased) = (&shared.counts.store, shared.storage.journal.erased());
+            let visited = store.visit_names(&tenant, &erased.names, |subject, key, calls| {
+                add(&mut sum, subject, key, calls);
+            });
+            visited.ok().map(|()| sum)
         };
-        self.shared.block(Stage::Count, add).await
+        self.shared.block(Stage::Count, read).await
     }
 }
 
 impl FoundNames {
-    /// The names for a new list, which follows the lists of these settings.
+    /// The names for a new list, which follows the lists of these settings, and whether the list lacks room for a sole name.
     pub(super) fn listed(
         &self,
         shared: &Shared,
         state: &ClusterState,
         list: &ErasedList,
-    ) -> ListedNames {
+    ) -> (ListedNames, bool) {
         let kept_from = shared.hidden_before(&list.tenant);
         let kept_from = Minute::containing(kept_from.start(shared.storage.bucket_nanos));
         let lists = ErasedList::oldest_first(state);
-        let known = lists.iter().map(|(_, earlier)| earlier.names.len()).sum();
         let earlier = lists
             .iter()
             .map(|(_, earlier)| earlier)
             .filter(|earlier| earlier.tenant == list.tenant && earlier.names.until() >= kept_from);
         let earlier = Vec::from_iter(earlier.map(|earlier| &earlier.names));
         self.erased
-            .judge(&self.counted, &earlier, list.room_for_names(known))
+            .judge(&self.counted, &earlier, list.room_for_names(&lists))
     }
 }

@@ -337,6 +337,16 @@ impl Tenants for TenantsPort {
         Box::pin(self.delete_tenant(author, tenant, accepts_loss))
     }
 
+    fn erase_names<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        texts: &'a [String],
+        accepts_loss: bool,
+    ) -> PortFuture<'a, ()> {
+        Box::pin((self.changes).erase_names(&self.names, author, (tenant, texts), accepts_loss))
+    }
+
     fn erase<'a>(
         &'a self,
         author: &'a Author,

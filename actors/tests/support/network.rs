@@ -202,7 +202,7 @@ impl Inner {
         moved.map_or(known, |(address, _)| address.clone())
     }
 
-    /// Who this node is to a peer. Members are checked at each call, but only in a network that needs keys.
+    /// The identity of this node for a peer. Members are checked at each call, but only in a network that needs keys.
     fn caller_at(&self, peer: &Attached, address: &str) -> Result<Caller, LinkError> {
         let credential = if self.network.needs_keys.load(Ordering::Relaxed) {
             let offered = self.keys.offered(address);

@@ -1,14 +1,17 @@
 //! Tenants, their limits, and the sampling of their programs.
 
+use std::time::Duration;
+
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Client, ClientError};
 use crate::dto::{
-    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DeletionResponse, EraseRequest,
-    ErasureResponse, LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest,
-    TenantKeysResponse, TenantResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DeletionResponse, EraseNamesRequest,
+    EraseRequest, ErasureResponse, LimitsResponse, SamplingResponse, SetLimitsRequest,
+    SetSamplingRequest, TenantKeysResponse, TenantResponse,
 };
+use crate::limits::LEAST_ERASE_TIMEOUT_MS;
 
 fn path(tenant: &str) -> String {
     let tenant = utf8_percent_encode(tenant, NON_ALPHANUMERIC);
@@ -101,7 +104,27 @@ impl Client {
         tenant: &str,
         request: &EraseRequest,
     ) -> Result<ErasureResponse, ClientError> {
-        self.post(&format!("{}/erasure", path(tenant)), request)
+        let patient = Self {
+            timeout: self
+                .timeout
+                .max(Duration::from_millis(LEAST_ERASE_TIMEOUT_MS)),
+            ..self.clone()
+        };
+        patient
+            .post(&format!("{}/erasure", path(tenant)), request)
+            .await
+    }
+
+    /// Has names replaced in the counts of a tenant. [`Self::erasure`] tells when that is done.
+    ///
+    /// # Errors
+    /// As [`Self::erase`].
+    pub async fn erase_names(
+        &self,
+        tenant: &str,
+        request: &EraseNamesRequest,
+    ) -> Result<ErasureResponse, ClientError> {
+        self.post(&format!("{}/erasure/names", path(tenant)), request)
             .await
     }
 

@@ -14,6 +14,17 @@ pub struct EraseRequest {
     pub accept_loss: bool,
 }
 
+/// `POST /v1/admin/tenants/{tenant}/erasure/names`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct EraseNamesRequest {
+    /// Every name that contains one of these texts is erased. At most 100.
+    pub names: Vec<String>,
+    /// Without it the refusal lists the first names.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
 /// The progress of the last erasure, which covers all earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -22,7 +33,7 @@ pub struct ErasureResponse {
     pub finished: bool,
     /// The nodes, and last the cold store if there is one.
     pub places: Vec<ErasurePlace>,
-    /// The traces of this request that could not be read, so that their names may stay in the counts.
+    /// The traces of this request whose names may stay in the counts, as when they could not be read.
     #[serde(default)]
     pub unread_traces: usize,
 }

@@ -48,7 +48,7 @@ pub use self::dry_run::{
     ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,
     KeptVolume, LostOperation, TriedPolicy,
 };
-pub use self::erasure::{EraseRequest, ErasurePlace, ErasureResponse};
+pub use self::erasure::{EraseNamesRequest, EraseRequest, ErasurePlace, ErasureResponse};
 pub use self::explain::{
     CallFigures, CallGroup, CallRow, CallTotals, Carrier, Cause, ExplainedOperation,
     ExplainedPeriod, Explanation, RequestFigures,

@@ -1,4 +1,4 @@
-//! Erases traces.
+//! Erases traces, and names in the counts.
 
 use axum::Extension;
 use axum::extract::{Path, Request, State};
@@ -9,7 +9,7 @@ use spandrel_model::tenancy::Permit;
 
 use super::admin::read_json;
 use super::{Native, json_response, tenants};
-use crate::dto::{EraseRequest, ErasureResponse};
+use crate::dto::{EraseNamesRequest, EraseRequest, ErasureResponse};
 use crate::server::error::ApiError;
 
 pub(super) async fn erase(
@@ -35,6 +35,21 @@ pub(super) async fn erase(
         unread_traces,
         ..native.ports.tenants.erasure().into()
     }))
+}
+
+pub(super) async fn erase_names(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    Path(tenant): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (tenant, body): (_, EraseNamesRequest) =
+        (tenants::parse(&tenant)?, read_json(request).await?);
+    let tenants = &native.ports.tenants;
+    tenants
+        .erase_names(&permit.author, &tenant, &body.names, body.accept_loss)
+        .await?;
+    Ok(json_response(&ErasureResponse::from(tenants.erasure())))
 }
 
 pub(super) async fn progress(State(native): State<Native>) -> Response {

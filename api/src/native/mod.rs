@@ -124,6 +124,11 @@ fn administration() -> Routes<Native> {
             "/v1/admin/tenants/{tenant}/erasure",
             post(erasure::erase),
         )
+        .add(
+            ADMIN,
+            "/v1/admin/tenants/{tenant}/erasure/names",
+            post(erasure::erase_names),
+        )
         .add(ADMIN, "/v1/admin/erasure", get(erasure::progress))
         .add(
             ADMIN,

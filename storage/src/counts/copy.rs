@@ -6,6 +6,7 @@ use bytes::Bytes;
 use redb::ReadableTable;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::services::{ErasedNames, Minute};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::schema::{RECORDS, Writer};
 use super::sheet::Sheet;
@@ -38,6 +39,17 @@ pub struct Partial {
     pub bytes: Vec<u8>,
 }
 
+/// Describes a [`Partial`] to the source of a copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Begun {
+    /// The origin and the revision of the record.
+    pub key: (u64, u64),
+    /// The number of its first bytes.
+    pub len: usize,
+    /// The hash of these bytes. An erasure changes a record without a new revision, and the copy then begins again.
+    pub hash: u64,
+}
+
 /// One part of a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Copied {
@@ -50,15 +62,14 @@ pub struct Copied {
 }
 
 impl CountStore {
-    /// The records after the revisions that another store has, up to `most_bytes`. `begun` is the key of a record of which
-    /// it has so many bytes.
+    /// The records after the revisions that another store has, up to `most_bytes`.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn records_after(
         &self,
         known: &BTreeMap<u64, u64>,
-        begun: ((u64, u64), usize),
+        begun: Begun,
         most_bytes: usize,
     ) -> Result<Copied, CountsError> {
         let origins = self.overview();
@@ -67,7 +78,7 @@ impl CountStore {
             let mut room = most_bytes;
             // The origin of a begun record comes first: other records would displace it again and again.
             let (first, others): (Vec<u64>, Vec<u64>) =
-                origins.revisions.keys().partition(|it| **it == begun.0.0);
+                origins.revisions.keys().partition(|it| **it == begun.key.0);
             for origin in first.into_iter().chain(others) {
                 let Some(next) = known.get(&origin).unwrap_or(&0).checked_add(1) else {
                     continue;
@@ -75,11 +86,9 @@ impl CountStore {
                 for row in records.range((origin, next)..=(origin, u64::MAX))? {
                     let (key, record) = row?;
                     let (key, record) = (key.value(), record.value());
-                    let offset = if key == begun.0 {
-                        begun.1.min(record.len())
-                    } else {
-                        0
-                    };
+                    let head = record.get(..begun.len).filter(|_| key == begun.key);
+                    let head = head.filter(|head| xxh3_64(head) == begun.hash);
+                    let offset = head.map_or(0, <[u8]>::len);
                     let rest = &record[offset..];
                     room = room.saturating_sub(PIECE_BYTES);
                     let is_last = rest.len() <= room;
@@ -140,6 +149,16 @@ impl CountStore {
 }
 
 impl Partial {
+    /// The description for the source.
+    #[must_use]
+    pub fn begun(&self) -> Begun {
+        Begun {
+            key: self.key,
+            len: self.bytes.len(),
+            hash: xxh3_64(&self.bytes),
+        }
+    }
+
     /// Adds a piece, and returns the record that it completes.
     fn complete(&mut self, piece: Piece) -> Option<((u64, u64), Bytes)> {
         let mut before = std::mem::take(self);

@@ -9,7 +9,7 @@ use redb::ReadableTable;
 use spandrel_model::ids::TenantId;
 use spandrel_model::services::limits::HOUR_BOUNDS;
 use spandrel_model::services::{
-    CallCounts, CountRange, Detail, ErasedNames, Minute, NameUses, Rows, Subject,
+    CallCounts, CountRange, Detail, ErasedNames, Minute, RowKey, Rows, Subject,
 };
 
 use super::schema::{OPEN_HOURS, ORIGINS, RECORDS, SHEETS, Writer};
@@ -24,15 +24,15 @@ use crate::reopened::open_database;
 pub(super) const DRAFT: &str = "counts.erasing";
 
 impl CountStore {
-    /// Adds the calls of a tenant's sheets to the names that `uses` lists. Names that are erased already do not count.
+    /// Visits all rows of a tenant with their calls. Names that are erased already are replaced.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn add_uses(
+    pub fn visit_names(
         &self,
         tenant: &TenantId,
         erased: &ErasedNames,
-        uses: &mut NameUses,
+        mut see: impl FnMut(Subject, RowKey<'_>, u64),
     ) -> Result<(), CountsError> {
         let all = CountRange {
             from: Minute(0),
@@ -46,7 +46,7 @@ impl CountStore {
                 rows.and_then(|rows| {
                     rows.visit(|key, tally| {
                         let key = erased.replace((tenant, id.minute), key);
-                        uses.add_to_listed(subject, key, tally.read(&mut room)?.calls());
+                        see(subject, key, tally.read(&mut room)?.calls());
                         Some(())
                     })
                 });

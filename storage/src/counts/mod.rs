@@ -37,7 +37,7 @@ use crate::limits::COUNTS_CACHE_BYTES;
 use crate::reopened::{Reopened, open_database};
 use schema::Writer;
 
-pub use copy::{Copied, Partial, Piece};
+pub use copy::{Begun, Copied, Partial, Piece};
 pub use expire::Expiry;
 pub use origin::{Gap, GapCause, Origin};
 pub use save::Save;

@@ -95,7 +95,7 @@ fn calls(store: &CountStore, name: &str, range: (u32, u32)) -> u64 {
 
 /// Copies one part. Returns whether there are more.
 fn copy_part(from: &CountStore, to: &CountStore, partial: &mut Partial, bytes: usize) -> bool {
-    let (overview, begun) = (to.overview(), (partial.key, partial.bytes.len()));
+    let (overview, begun) = (to.overview(), partial.begun());
     let copied = from
         .records_after(&overview.revisions, begun, bytes)
         .unwrap();
@@ -253,7 +253,7 @@ fn a_damaged_file_is_set_aside_and_its_counts_come_back_from_a_copy() {
             .is_some()
     );
     let late = mirror
-        .records_after(&[(1, 1)].into(), ((0, 0), 0), 1 << 20)
+        .records_after(&[(1, 1)].into(), Begun::default(), 1 << 20)
         .unwrap();
     assert!(
         store
@@ -272,7 +272,7 @@ fn a_record_that_was_damaged_at_its_source_leaves_a_gap_in_the_copy() {
     save(&store, "a", 10, &[10]);
     save(&mirror, "a", 11, &[]);
     let mut copied = store
-        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .records_after(&BTreeMap::new(), Begun::default(), 1 << 20)
         .unwrap();
     copied.pieces[0].bytes = copied.pieces[0].bytes.slice(1..);
     mirror
@@ -335,7 +335,7 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
     )
     .unwrap();
     let copied = store
-        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .records_after(&BTreeMap::new(), Begun::default(), 1 << 20)
         .unwrap();
     let sheet = golden("counts-sheet-1.bin", &copied.pieces[0].bytes);
     let (mut rows, mut room) = (Vec::new(), CallCounts::default());
@@ -390,7 +390,7 @@ fn records_of_versions_2_and_3_are_read() {
     let spans = durations.map(|nanos| (5, "job".to_owned(), nanos));
     try_save(&store, "a", 6, &spans).unwrap();
     let copied = store
-        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .records_after(&BTreeMap::new(), Begun::default(), 1 << 20)
         .unwrap();
     for name in ["counts-sheet-2.bin", "counts-sheet-3.bin"] {
         let mut read = CallCounts::default();
@@ -439,7 +439,7 @@ fn corrections_of_version_2_are_read() {
     };
     store.save(save).unwrap();
     let copied = store
-        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .records_after(&BTreeMap::new(), Begun::default(), 1 << 20)
         .unwrap();
     let sheet = golden("counts-corrections-2.bin", &copied.pieces[0].bytes);
 
@@ -486,8 +486,12 @@ fn count_secret(store: &CountStore) -> ErasedNames {
     own.add_span(Minute(DAY + 1), [&[]; 3]);
     own.add_row(Subject::Spans, RowKey { names, flags: 2 }, 1);
     let mut counted = own.unused();
-    store.add_uses(&tenant("a"), &erased, &mut counted).unwrap();
-    erased.add(&tenant("a"), &own.judge(&counted, &[], 10));
+    store
+        .visit_names(&tenant("a"), &erased, |subject, key, calls| {
+            counted.add_to_listed(subject, key, calls)
+        })
+        .unwrap();
+    erased.add(&tenant("a"), &own.judge(&counted, &[], 10).0);
     erased
 }
 
@@ -495,10 +499,32 @@ fn count_secret(store: &CountStore) -> ErasedNames {
 fn a_copy_brings_no_erased_name() {
     let (source, target) = (new_store(1), new_store(2));
     let erased = count_secret(&source);
-    let copied = source.records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20);
+    let copied = source.records_after(&BTreeMap::new(), Begun::default(), 1 << 20);
     let added = target.add_copied(2, copied.unwrap(), &mut Partial::default(), &erased);
     added.unwrap();
     assert_eq!(operations(&target), ["(other)", "GET"]);
+}
+
+/// The source rewrote a large sheet between two of its pieces, and the copy was damaged.
+#[test]
+fn a_copy_that_an_erasure_interrupts_is_whole() {
+    for parts in 0..12 {
+        let (source, target) = (new_store(1), new_store(2));
+        let (erased, mut partial) = (count_secret(&source), Partial::default());
+        let mut copy_part = || {
+            let known = &target.overview().revisions;
+            let copied = source.records_after(known, partial.begun(), 80).unwrap();
+            let has_more = copied.has_more;
+            target.add_copied(2, copied, &mut partial, &erased).unwrap();
+            has_more
+        };
+        for _ in 0..parts {
+            copy_part();
+        }
+        source.erase(&erased).unwrap();
+        while copy_part() {}
+        assert_eq!(operations(&target), ["(other)", "GET"], "after {parts}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -20,6 +21,8 @@ pub struct MemoryStore {
     pub is_absent: AtomicBool,
     /// Every deletion fails while this is set.
     pub denies_deletion: AtomicBool,
+    /// The time that each read of a range takes.
+    pub read_delay: Mutex<Option<Duration>>,
     /// Writes of another client. Each comes directly after the next write of its object, and replaces it.
     pub overtaking: Mutex<BTreeMap<String, Bytes>>,
 }
@@ -57,6 +60,10 @@ impl ColdStore for MemoryStore {
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let delay = *self.read_delay.lock();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let object = self.object(name)?;
         let within = |at| usize::try_from(at).unwrap_or(usize::MAX).min(object.len());
         Ok(object.slice(within(range.start)..within(range.end)))

@@ -198,6 +198,16 @@ impl Tenants for FakeAccess {
         Box::pin(async move { Ok(0) })
     }
 
+    fn erase_names<'a>(
+        &'a self,
+        _: &'a Author,
+        _: &'a TenantId,
+        _: &'a [String],
+        _: bool,
+    ) -> PortFuture<'a, ()> {
+        Box::pin(async move { Ok(()) })
+    }
+
     fn erasure(&self) -> spandrel_model::tenancy::ErasureView {
         spandrel_model::tenancy::ErasureView::default()
     }

@@ -59,7 +59,7 @@ pub enum ColdCommand {
         /// Take the store from a cluster with another id, which archives nothing afterwards
         #[arg(long)]
         take_over: bool,
-        /// Adopt a store that lacks archives of the cluster, or its settings; its archives then expire by the retentions of the cluster
+        /// Adopt a store that lacks archives, or the settings with its retentions
         #[arg(long)]
         i_accept_loss: bool,
         /// How to reach a node

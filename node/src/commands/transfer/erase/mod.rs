@@ -8,13 +8,14 @@ use anyhow::{anyhow, bail, ensure};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use spandrel_api::client::Client;
-use spandrel_api::dto::{EraseRequest, MAY_LACK_DROPS};
+use spandrel_api::dto::{EraseNamesRequest, EraseRequest, MAY_LACK_DROPS};
 use spandrel_api::time::{format_second, now};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::{MAX_ERASED_TRACES, MAX_TIME_AHEAD_NANOS};
 
+use self::progress::Erased;
 use super::limits::{ERASED_AT_ONCE, SHOWN_TRACES};
 use super::retry::Retries;
 use super::search::{Incomplete, Search, tenant_of};
@@ -25,7 +26,7 @@ use crate::progress::ProgressLine;
 
 /// `spandrel erase`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("what").required(true).args(["trace_ids", "query", "wait"])))]
+#[command(group(ArgGroup::new("what").required(true).args(["trace_ids", "query", "name", "wait"])))]
 pub struct EraseArgs {
     /// The traces
     #[arg(value_name = "TRACE_ID", conflicts_with = "RangeArgs", value_parser = parse_trace_id)]
@@ -33,8 +34,11 @@ pub struct EraseArgs {
     /// TraceQL that finds them, dropped ones too; needs --from or --since
     #[arg(short, long, value_name = "TRACEQL")]
     pub query: Option<String>,
+    /// Only take the names that contain this out of statistics, the map and metrics
+    #[arg(long, conflicts_with = "RangeArgs")]
+    pub name: Vec<String>,
     /// Do not search the dropped traces; they leave the journals when the recovery window has passed
-    #[arg(long, conflicts_with_all = ["trace_ids", "wait"])]
+    #[arg(long, conflicts_with_all = ["trace_ids", "name", "wait"])]
     pub skip_dropped: bool,
     /// When the traces started.
     #[command(flatten)]
@@ -63,9 +67,19 @@ type Traces = BTreeMap<TraceId, [String; 3]>;
 pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
     let client = connect(&args.client).await?;
     if args.wait {
-        return progress::wait(&client, &args.client, None).await;
+        return progress::wait(&client, &args.client, Erased::Earlier).await;
     }
     let tenant = tenant_of(&client, &args.client).await?;
+    if !args.name.is_empty() {
+        let request = EraseNamesRequest {
+            names: args.name,
+            accept_loss: args.i_accept_loss,
+        };
+        let retries = Retries::new(args.client.timeout);
+        let erase = async || client.erase_names(tenant.as_str(), &request).await;
+        retries.call(erase).await?;
+        return progress::wait(&client, &args.client, Erased::Names(&tenant)).await;
+    }
     let traces = match &args.query {
         Some(query) => find(&client, &args, query).await?,
         None if args.i_accept_loss => {
@@ -115,11 +129,11 @@ pub async fn run(args: EraseArgs) -> anyhow::Result<()> {
     }
     if unread > 0 {
         warn(&[format!(
-            "the names of {} could not be read, so statistics and the map may keep them until the counts expire",
+            "statistics and the map may keep the names of {}, which the node could not read or record: erase these names with --name",
             counted(unread, "trace", "traces")
         )]);
     }
-    progress::wait(&client, &args.client, Some((&tenant, ids.len()))).await
+    progress::wait(&client, &args.client, Erased::Traces(&tenant, ids.len())).await
 }
 
 /// All traces that a query finds.

@@ -16,16 +16,25 @@ use crate::commands::transfer::retry::Retries;
 use crate::output::warn;
 use crate::waterfall::escape;
 
-const STAYS: &str = "counts of spans stay without the names that only these traces had; earlier backups and exports stay too";
+const STAYS: &str = "counts of spans stay, and so do the names that other traces had, even dropped traces: --name erases such a name. Earlier backups and exports stay too";
 
-/// What a bucket may keep of deleted objects.
+/// The warning about deleted objects that a bucket keeps.
 pub(super) const BUCKET_KEEPS: &str = "a bucket keeps what the erasure deletes if it has versioning, or the soft delete of Google Cloud Storage or Azure Blob Storage: these must be off beforehand";
+
+/// The subject of a command.
+#[derive(Clone, Copy)]
+pub(super) enum Erased<'a> {
+    /// The command only waits.
+    Earlier,
+    Traces(&'a TenantId, usize),
+    Names(&'a TenantId),
+}
 
 /// Returns when the erasure has ended. It fails if nothing is at work for the time of `--timeout`.
 pub(super) async fn wait(
     client: &Client,
     args: &ClientArgs,
-    erased: Option<(&TenantId, usize)>,
+    erased: Erased<'_>,
 ) -> anyhow::Result<()> {
     let (retries, mut worked_at, mut shown) =
         (Retries::new(args.timeout), Instant::now(), String::new());
@@ -66,16 +75,22 @@ pub(super) async fn wait(
         ("any node", STAYS.to_owned())
     };
     let text = match erased {
-        Some((tenant, 0)) => format!(
+        Erased::Traces(tenant, 0) => format!(
             "the query finds no trace of tenant `{tenant}`, and no erased trace is on {places}\n"
         ),
-        Some((tenant, traces)) => format!(
+        Erased::Traces(tenant, traces) => format!(
             "erased {} of tenant `{tenant}`: no span is left on {places}\n{stays}\n",
             counted(traces, "trace", "traces")
         ),
-        None => format!("no erased trace is on {places}\n"),
+        Erased::Names(tenant) => format!(
+            "the counts of tenant `{tenant}` have `(other)` for these names; stored traces keep them, and new spans bring them back\n"
+        ),
+        Erased::Earlier => format!("no erased trace is on {places}\n"),
     };
-    let traces = erased.map_or(0, |(_, traces)| traces);
+    let traces = match erased {
+        Erased::Traces(_, traces) => traces,
+        Erased::Earlier | Erased::Names(_) => 0,
+    };
     answer(
         args,
         &json!({"traces": traces.to_string(), "places": progress.places}),

@@ -14,7 +14,7 @@ use crate::limits::{
 use crate::services::{ErasedNames, ListedNames};
 use crate::settings::{ClusterSetting, Kind, StoredSettings, Update, from_json, to_json};
 
-/// The traces that one request has erased. A list never changes.
+/// The traces or names that one request has erased. A list never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasedList {
     /// Their owner.
@@ -167,9 +167,10 @@ impl ErasedList {
         lists
     }
 
-    /// The most names that it may have, if the other lists have `known` names.
+    /// The most names that it may have, beside the other lists.
     #[must_use]
-    pub fn room_for_names(&self, known: usize) -> usize {
+    pub fn room_for_names(&self, others: &[(String, Self)]) -> usize {
+        let known = others.iter().map(|(_, list)| list.names.len()).sum();
         let free_bytes = MAX_ERASED_LIST_BYTES.saturating_sub(self.traces.len() * ID_BYTES);
         let in_cluster = MAX_ERASED_NAMES
             .saturating_sub(known)

@@ -170,7 +170,7 @@ pub trait Tenants: Send + Sync {
     fn deletion<'a>(&'a self, tenant: &'a TenantId) -> PortFuture<'a, DeletionView>;
 
     /// Hides traces of a tenant, and has all nodes and the store remove them. That also checks the traces of earlier calls.
-    /// Returns the number of traces whose names may stay in the counts, because they could not be read.
+    /// Returns the number of traces whose names may stay in the counts.
     ///
     /// # Errors
     /// `NotFound`; `Invalid` for too many traces or a store that is only read; `Unavailable`, also while a node is older.
@@ -180,6 +180,18 @@ pub trait Tenants: Send + Sync {
         tenant: &'a TenantId,
         traces: &'a [TraceId],
     ) -> PortFuture<'a, usize>;
+
+    /// Has all nodes replace the names that contain one of these texts, in the counts that a tenant has so far.
+    ///
+    /// # Errors
+    /// As [`Self::erase`]; `Invalid` also for no such name, too many, or a loss that is not accepted.
+    fn erase_names<'a>(
+        &'a self,
+        author: &'a Author,
+        tenant: &'a TenantId,
+        texts: &'a [String],
+        accepts_loss: bool,
+    ) -> PortFuture<'a, ()>;
 
     /// The progress of the last erasure.
     fn erasure(&self) -> ErasureView;

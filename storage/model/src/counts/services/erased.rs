@@ -3,8 +3,9 @@
 //! The erased traces are counted once more, alone. A name is *sole* if the counts of the cluster use it no more often than
 //! that. So dropped traces keep their names too, although their spans are gone. The settings have only hashes of names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use memchr::memmem;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -52,6 +53,15 @@ pub struct ListedNames {
 /// The sole names of all requests for each tenant, with the last minute in which each name is replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErasedNames(BTreeMap<TenantId, BTreeMap<NameHash, Minute>>);
+
+/// The names of a row that a client has chosen and that contain one of these texts. An address or a scope is one name.
+pub fn names_containing<'a>(key: RowKey<'a>, texts: &[String]) -> impl Iterator<Item = &'a [u8]> {
+    key.names.into_iter().filter(move |name| {
+        let is_part =
+            |text: &String| memmem::find(name, clean_name(text.as_bytes()).as_bytes()).is_some();
+        texts.iter().any(is_part) && NameHash::of(name).is_some()
+    })
+}
 
 impl NameUses {
     /// Adds the calls of a row, and lists its names.
@@ -113,9 +123,14 @@ impl NameUses {
 
     /// Tells the sole names of these erased traces from the shared names. `counted` has the uses by all traces, and `earlier`
     /// the requests whose traces are still counted, oldest first. Of more than `room` names, those are left out that the most
-    /// other traces have.
+    /// other traces have. The second result says whether a sole name that the counts have is left out too.
     #[must_use]
-    pub fn judge(&self, counted: &Self, earlier: &[&ListedNames], room: usize) -> ListedNames {
+    pub fn judge(
+        &self,
+        counted: &Self,
+        earlier: &[&ListedNames],
+        room: usize,
+    ) -> (ListedNames, bool) {
         let mut before = BTreeMap::<NameHash, (Uses, u32)>::new();
         for list in earlier {
             for name in &list.sole {
@@ -145,6 +160,8 @@ impl NameUses {
             until: self.until.0,
             ..ListedNames::default()
         };
+        let is_cut =
+            (names.get(room)).is_some_and(|next| next.other_uses == 0 && !next.is_uncounted);
         for judged in names.into_iter().take(room) {
             if judged.other_uses == 0 {
                 listed.sole.push(judged.name);
@@ -153,7 +170,7 @@ impl NameUses {
                 listed.shared.push((judged.name, judged.own));
             }
         }
-        listed
+        (listed, is_cut)
     }
 }
 
@@ -173,6 +190,16 @@ fn add(sum: &mut Uses, uses: Uses) {
 }
 
 impl ListedNames {
+    /// Names that are replaced up to a minute, whatever traces have them.
+    #[must_use]
+    pub fn chosen(names: &BTreeSet<Vec<u8>>, until: Minute) -> Self {
+        Self {
+            until: until.0,
+            sole: names.iter().filter_map(|name| NameHash::of(name)).collect(),
+            shared: Vec::new(),
+        }
+    }
+
     /// The number of names.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -297,23 +324,27 @@ mod tests {
     #[test]
     fn a_name_goes_with_its_last_trace_and_later_traces_may_use_it() {
         let counted = uses(9, &["secret", "secret", "cart"]);
-        let first = uses(9, &["secret"]).judge(&counted, &[], 10);
+        let first = uses(9, &["secret"]).judge(&counted, &[], 10).0;
         assert_eq!(shown(&[&first], 9, "secret"), ["shop", "secret"]);
 
-        let second = uses(5, &["secret"]).judge(&counted, &[&first], 10);
+        let second = uses(5, &["secret"]).judge(&counted, &[&first], 10).0;
         assert_eq!(shown(&[&first, &second], 9, "secret"), ["shop", OTHER]);
         assert_eq!(shown(&[&first, &second], 10, "secret"), ["shop", "secret"]);
 
         let counted = uses(20, &["secret", "secret", "cart", "cart", "cart"]);
-        let third = uses(20, &["secret"]).judge(&counted, &[&first, &second], 10);
+        let third = uses(20, &["secret"])
+            .judge(&counted, &[&first, &second], 10)
+            .0;
         assert_eq!(shown(&[&third], 20, "secret"), ["shop", "secret"]);
     }
 
     #[test]
     fn a_full_list_has_the_sole_names_that_are_counted() {
-        let counted = uses(1, &["secret", "cart", "cart"]);
-        let listed = uses(1, &["cart", "uncounted", "secret"]).judge(&counted, &[], 1);
-        assert_eq!(listed.len(), 1);
+        let counted = uses(1, &["secret", "cart", "cart", "cart"]);
+        let erased = uses(1, &["cart", "uncounted", "secret"]);
+        let (listed, is_cut) = erased.judge(&counted, &[], 1);
+        assert_eq!((listed.len(), is_cut), (1, false));
+        assert!(erased.judge(&counted, &[], 0).1);
         assert_eq!(shown(&[&listed], 1, "secret"), ["shop", OTHER]);
     }
 }

@@ -30,7 +30,7 @@ pub use answers::{
     ServiceTotals, SpanTotal, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
 pub use call_counts::CallCounts;
-pub use erased::{ErasedNames, ListedNames, NameUses};
+pub use erased::{ErasedNames, ListedNames, NameUses, names_containing};
 pub use keys::{Correction, EdgeKind, OTHER, RowKey, Subject, UNKNOWN, UNNAMED};
 pub use map::EdgeSums;
 pub use parts::{parts_of, put_address, put_scope};
