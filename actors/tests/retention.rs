@@ -90,6 +90,37 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     node.node.stop().await;
 }
 
+/// The check searched by the times of the spans, but retention goes by the hour of their receipt.
+#[tokio::test(start_paused = true)]
+async fn traces_of_a_sender_whose_clock_is_ahead_are_not_hidden_without_consent() {
+    let (cluster, author) = (Cluster::new(), Author::default());
+    let mut node = cluster.test_node(cluster.found().await);
+    let (shop, _) = two_tenants(&node, "{}").await;
+    turn_on(&node.node).await;
+    node.clock = TestClock::new();
+    node.clock.jump(5 * HOUR);
+    node.send(&shop, &[span(1, 1, 0)]).await;
+    pass(15).await;
+    node.flush().await;
+    cluster.clock.jump(6 * HOUR);
+    pass(30).await;
+    let tenants = node.node.tenants();
+    let set = async |retention: &str| {
+        let limits = [("retention".to_owned(), retention.to_owned())];
+        tenants
+            .set_limits(&author, &shop, &limits, &[], Consent::Change)
+            .await
+    };
+
+    assert_eq!(set("4h").await.unwrap_err().code, "loss");
+    move_now(&node.node).await;
+    pass(600).await;
+    assert_eq!(set("4h").await.unwrap_err().code, "loss");
+    set("7h").await.expect("it hides nothing");
+    assert!(node.find(&shop, 1).await.is_some());
+    node.node.stop().await;
+}
+
 /// A file that raised another limit left the retention out, and the default deleted months of archives.
 #[tokio::test(start_paused = true)]
 async fn a_retention_of_stored_traces_shrinks_as_a_side_effect_only_with_consent() {

@@ -58,10 +58,7 @@ impl TenantsPort {
 
     /// The use of a tenant in the whole cluster, the nodes that did not answer, and the latest start of the others.
     async fn use_of(&self, tenant: &TenantId) -> (UseView, Vec<NodeId>, Option<UnixNanos>) {
-        let request = Request::Use(wire::UseRequest {
-            tenant: tenant.to_string(),
-        });
-        let (answers, silent) = self.peers.ask_all(&request).await;
+        let (answers, silent) = self.peers.ask_all(&use_request(tenant)).await;
         let (state, now) = (self.state(), self.shared.env.now());
         let own = self
             .shared
@@ -94,6 +91,11 @@ impl TenantsPort {
         self.shared.quotas.limits(&self.state());
         Ok(())
     }
+}
+
+pub(super) fn use_request(tenant: &TenantId) -> Request {
+    let tenant = tenant.to_string();
+    Request::Use(wire::UseRequest { tenant })
 }
 
 /// The limits of all tiers, and of the tenants that have any.

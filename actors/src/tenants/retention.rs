@@ -1,17 +1,19 @@
 //! Refuses a change of limits that would hide stored traces, unless the operator accepts their loss.
 
+use std::sync::Arc;
+
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::settings::StoredSettings;
 use spandrel_model::tenancy::{Consent, Limit, LimitsFile, Shortening};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::wire;
+use spandrel_runtime::quotas::ArchivedBytes;
+use spandrel_runtime::{Stage, wire};
 use wire::tenants_answer::Body as Answer;
-use wire::tenants_request::Body as Request;
 
 use super::TenantsPort;
-use super::limits::stored_limits;
+use super::limits::{stored_limits, use_request};
 use crate::limits::{HIDDEN_TRACES_SEARCH_MS, TENANTS_ASKED_FOR_TRACES};
 
 impl TenantsPort {
@@ -64,17 +66,60 @@ impl TenantsPort {
         let now = self.shared.env.now();
         if lower.limit == Limit::Retention {
             let oldest = now.minus(lower.value.saturating_mul(UnixNanos::PER_SECOND));
-            return self.has_no_traces_before(&lower.tenant, oldest).await;
+            return self
+                .has_no_traces_before(state, &lower.tenant, oldest)
+                .await;
         }
         let stored = self.stored_bytes(state, &lower.tenant).await;
         // The newest hour stays whatever its size.
         let bucket_nanos = self.shared.storage.bucket_nanos;
         let this_hour = Bucket::containing(now, bucket_nanos).start(bucket_nanos);
         stored.is_some_and(|bytes| bytes <= lower.value)
-            || self.has_no_traces_before(&lower.tenant, this_hour).await
+            || self
+                .has_no_traces_before(state, &lower.tenant, this_hour)
+                .await
     }
 
-    async fn has_no_traces_before(&self, tenant: &TenantId, to: UnixNanos) -> bool {
+    /// Retention goes by the hour of receipt. Only the search reaches journals and knows of absent nodes, but it goes by the
+    /// senders' clocks.
+    async fn has_no_traces_before(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        to: UnixNanos,
+    ) -> bool {
+        let first_kept = Bucket::containing(to, self.shared.storage.bucket_nanos);
+        self.finds_nothing_before(tenant, to).await
+            && self.has_no_hour_before(state, tenant, first_kept).await
+    }
+
+    async fn has_no_hour_before(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        first_kept: Bucket,
+    ) -> bool {
+        let (answers, _) = self.peers.ask_all(&use_request(tenant)).await;
+        let mut hours = self.shared.quotas.stored.hours(tenant);
+        for answer in answers {
+            if let Answer::Use(used) = answer {
+                hours.extend(used.first_hour.map(|hour| (Bucket(hour), 0)));
+            }
+        }
+        // Without archives the catalogue may be closed.
+        let cold = self.shared.cold.settings(state);
+        let has_archives = cold.manifests.range(..first_kept).next().is_some();
+        let (shared, tenant) = (Arc::clone(&self.shared), tenant.clone());
+        let judge = move || {
+            let (catalogue, archives) = (&shared.cold.catalogue, (&tenant, first_kept));
+            let is_known =
+                !has_archives || ArchivedBytes::add_hours(catalogue, archives, &mut hours).is_ok();
+            is_known && hours.range(..first_kept).next().is_none()
+        };
+        self.shared.block(Stage::Archive, judge).await
+    }
+
+    async fn finds_nothing_before(&self, tenant: &TenantId, to: UnixNanos) -> bool {
         let request = SearchRequest {
             tenant: tenant.clone(),
             filter: SearchFilter {
@@ -100,10 +145,7 @@ impl TenantsPort {
         let mut moved = cold.manifests.range(..cold.moved_before());
         let is_counted = quotas.stored.covers(&shared.storage)
             && moved.all(|(hour, _)| quotas.archived.has_hour(*hour));
-        let request = Request::Use(wire::UseRequest {
-            tenant: tenant.to_string(),
-        });
-        let (answers, silent) = self.peers.ask_all(&request).await;
+        let (answers, silent) = self.peers.ask_all(&use_request(tenant)).await;
         let parts = answers.iter().map(|answer| match answer {
             Answer::Use(used) if used.is_counted => Some(used.stored_part),
             _ => None,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::ids::TenantId;
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
@@ -41,11 +41,18 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
                 let quotas = &self.shared.quotas;
                 let is_counted = quotas.stored.covers(&self.shared.storage);
-                Answer::Use(use_to_wire(
-                    quotas.describe((&self.shares.state(), self.shared.node), &tenant, now),
+                let view = quotas.describe((&self.shares.state(), self.shared.node), &tenant, now);
+                Answer::Use(wire::TenantUse {
                     is_counted,
-                    self.shared.storage.journal.opened_at(),
-                ))
+                    started_at: self.shared.storage.journal.opened_at().0,
+                    first_hour: quotas
+                        .stored
+                        .hours(&tenant)
+                        .keys()
+                        .next()
+                        .map(|hour| hour.0),
+                    ..use_to_wire(view)
+                })
             }
             Some(Request::Stored(request)) => {
                 let state = self.shares.state();
@@ -79,7 +86,7 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
     }
 }
 
-fn use_to_wire(view: UseView, is_counted: bool, started_at: UnixNanos) -> wire::TenantUse {
+fn use_to_wire(view: UseView) -> wire::TenantUse {
     let losses = view.losses.into_iter().map(|loss| wire::Loss {
         kind: loss.reason.kind().to_owned(),
         cause: loss.reason.cause().to_owned(),
@@ -87,7 +94,6 @@ fn use_to_wire(view: UseView, is_counted: bool, started_at: UnixNanos) -> wire::
         spans: loss.spans,
     });
     wire::TenantUse {
-        started_at: started_at.0,
         spans_per_second: view.spans_per_second,
         bytes_per_second: view.bytes_per_second,
         losses: losses.collect(),
@@ -95,7 +101,7 @@ fn use_to_wire(view: UseView, is_counted: bool, started_at: UnixNanos) -> wire::
         stored_part: view.stored_part,
         indexed_values: view.indexed_values,
         indexed_keys: view.indexed_keys,
-        is_counted,
+        ..wire::TenantUse::default()
     }
 }
 
