@@ -13,7 +13,7 @@ import { waitFor } from "./support/wait.js";
 /** The cause of the failures in the demo (`node/src/demo/release.rs`). */
 const CAUSE = "service.version = 2.4.1";
 /** The demo first sends the traffic of ten minutes at once, which takes long with a debug build. */
-const HISTORY_MS = 120_000;
+const HISTORY_MS = 360_000;
 const POLL_MS = 1_000;
 /** `.ci/install-python` makes it, with the packages of the tutorial. */
 const VENV = fileURLToPath(new URL("../../../target/python", import.meta.url));
