@@ -26,8 +26,15 @@ const STEMS: [&str; 13] = [
     "sig",
     "token",
 ];
-/// Further words that `text.rs` knows, in this letter case only.
-const PHRASES: [&str; 4] = ["code=", "code%", "header value", "_verifier"];
+/// Further words that these files know, in this letter case only.
+const PHRASES: [&str; 6] = [
+    "code=",
+    "code%",
+    "header value",
+    "_verifier",
+    "_assertion",
+    "honeycomb",
+];
 /// The search uses SIMD only if it need not ignore case, so it reads lowercase copies of this many bytes.
 const CHUNK_BYTES: usize = 4096;
 /// The bytes that a chunk shares with the next chunk: more than any stem has.

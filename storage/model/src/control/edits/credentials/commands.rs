@@ -1,7 +1,9 @@
 //! Finds the credentials among the arguments of a command, which is an array or a text.
 
+use memchr::memmem;
+
 use super::names::{Place, is_harmless, secret_named};
-use super::text::{Found, Search, is_in_name, quoted_len, run};
+use super::text::{Found, LOOKAHEAD_BYTES, Search, is_in_name, quoted_len, run};
 use crate::otlp::report::ChangeReason;
 
 /// How an option gives a credential.
@@ -11,7 +13,7 @@ enum Form {
     Attached,
     /// `-p x` or `-px`.
     Password,
-    /// `-u user:x` or `-uuser:x`.
+    /// `-u user:x` or `-b name=x`, also attached.
     AfterUser,
 }
 
@@ -61,11 +63,15 @@ impl Program {
 
 /// `login` is the subcommand of `docker`, `podman`, `helm`, `az` and others.
 pub(super) const PROGRAMS: [Program; 10] = [
-    program("curl", &["-u", "--user", "--proxy-user"], Form::AfterUser),
+    program(
+        "curl",
+        &["-u", "-b", "--user", "--proxy-user"],
+        Form::AfterUser,
+    ),
     program("login", &["-p"], Form::Password),
     program("mariadb", &["-p"], Form::Attached),
     program("mongosh", &["-p"], Form::Password),
-    program("mysqladmin", &["-p"], Form::Attached),
+    program("mysqladmin", &["-p", "password"], Form::Attached),
     program("mysqldump", &["-p"], Form::Attached),
     program("mysql", &["-p"], Form::Attached),
     program(
@@ -80,8 +86,8 @@ pub(super) const PROGRAMS: [Program; 10] = [
 /// Reads the arguments of a command, one after the other.
 #[derive(Default)]
 pub(super) struct Command {
-    /// The first program, until its credential is found.
-    program: Option<&'static Program>,
+    /// The programs that the arguments have named so far. `kubectl exec mysql -- redis-cli` names two.
+    programs: Vec<&'static Program>,
     /// The last argument was an option that lacked its credential.
     awaited: Option<Form>,
 }
@@ -94,7 +100,7 @@ impl Command {
             _ => self.option(argument)?,
         };
         let user_len = match form {
-            Form::AfterUser => memchr::memchr(b':', &argument[start..])? + 1,
+            Form::AfterUser => memchr::memchr2(b':', b'=', &argument[start..])? + 1,
             Form::Attached | Form::Password => 0,
         };
         let start = start + user_len;
@@ -108,17 +114,22 @@ impl Command {
 
     /// Reads an argument that is not the value of an option. Returns the offset of a value within the argument.
     fn option(&mut self, argument: &[u8]) -> Option<(usize, Form)> {
+        // The last program first.
+        let mut programs = self.programs.iter().rev();
         let of_program =
-            (self.program).and_then(|program| Some((program.option_len(argument)?, program.form)));
-        self.program = match of_program {
-            Some(_) => None,
-            None => self.program.or_else(|| Program::named(argument)),
-        };
+            programs.find_map(|program| Some((program.option_len(argument)?, program.form)));
+        if of_program.is_some() {
+            // The later options are those of the program that `sshpass` runs.
+            self.programs.retain(|program| program.name != "sshpass");
+        } else if let Some(named) = Program::named(argument) {
+            self.programs.retain(|program| program.name != named.name);
+            self.programs.push(named);
+        }
         let name = &argument[..run(argument, |byte| byte != b'=')];
         let long = || is_secret_option(name).then_some((name.len(), Form::Password));
         let (len, form) = of_program.or_else(long)?;
         if len == argument.len() {
-            self.awaited = (form != Form::Attached).then_some(form);
+            self.awaited = (form != Form::Attached || !argument.starts_with(b"-")).then_some(form);
             return None;
         }
         Some((len + usize::from(argument[len] == b'='), form))
@@ -137,17 +148,31 @@ pub(super) fn is_secret_option(argument: &[u8]) -> bool {
 }
 
 impl Search<'_> {
+    /// Takes the text of `echo x | docker login --password-stdin`, whose option begins at an offset.
+    pub(super) fn piped_password(&mut self, offset: usize) -> Option<()> {
+        const ECHO: &[u8] = b"echo ";
+        let first = offset.saturating_sub(4 * LOOKAHEAD_BYTES);
+        let before = &self.text[first..offset];
+        let before = &before[..memchr::memrchr(b'|', before)?];
+        let echoed = &before[memmem::rfind(before, ECHO)? + ECHO.len()..];
+        let echoed = echoed.strip_prefix(b"-n ").unwrap_or(echoed);
+        let start = first + before.len() - echoed.len();
+        let range = start..start + echoed.trim_ascii_end().len();
+        let rule = ChangeReason::SecretArgument;
+        (!range.is_empty()).then(|| self.found.push(Found { range, rule }))
+    }
+
     /// Reads the command whose program ends at an offset: `mysql -px`, or `['mysql', '-px']` as exceptions print it.
     pub(super) fn command(&mut self, offset: usize) -> Option<()> {
         let (head, rest) = self.text.split_at_checked(offset + 1)?;
         let program = Program::named(head)?;
         let mut rest = rest.strip_prefix(b".exe").unwrap_or(rest);
         let mut command = Command {
-            program: Some(program),
+            programs: vec![program],
             awaited: None,
         };
         rest = &rest[run(rest, |byte| b"\\\"'".contains(&byte))..];
-        while command.program.is_some() || command.awaited.is_some() {
+        loop {
             while let [b'\\', b'\n', after @ ..] | [b' ' | b'\t' | b',' | b'\\', after @ ..] = rest
             {
                 rest = after;
@@ -178,6 +203,7 @@ impl Search<'_> {
             if let Some(start) = command.credential_in(argument) {
                 let quotes = run(&argument[start..], |byte| b"\"'".contains(&byte));
                 let place = self.offset(rest);
+                self.argument_ends.push(place + argument.len());
                 self.found.push(Found {
                     range: place + start + quotes..place + argument.len(),
                     rule: ChangeReason::SecretArgument,

@@ -35,7 +35,7 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            /maps?key=«AIzaSyA1234567890abcdefghij»&q=x
            /callback?state=1&code=«4%2F0AX4XfWh7Yb3kQ9zLm2»&scope=email
            code=«9f8e7d6c5b4a39281706»&state=1
-           /in?next=%2Fcb%3Fcode%3D«SplxlOBeZQQYbYS6WxSbIA»%26a%3D1&code_verifier=«x»&oauth_verifier=«y»
+           /in?next=%2Fcb%3Fcode%3D«SplxlOBeZQQYbYS6WxSbIA»%26a%3D1&code_verifier=«x»&oauth_verifier=«y»&client_assertion=«z»
            REDISCLI_AUTH=«x» redis-cli ping
            /cart;jsessionid=«1A53»
            Max retries with url: /a?token=«ü1» (Caused by X('/b?token=«x»'))
@@ -71,6 +71,8 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            {"argv": "[\"redis-cli\", \"-a\", \"«a b»\", \"ping\"]"}
            openssl rsa -passin «pass:x» -in a.pem
            curl -sSu ann:"«a b»" h; mariadb.exe -p«x»; curl --oauth2-bearer «x» h
+           curl -b id=«x» -u ann:«y» -b jar.txt h; mysqladmin -p«secret» password «new»
+           kubectl exec mysql -- redis-cli -a «x»; echo -n «'x'» | docker login -u ann --password-stdin
            AUTH «hunter2»
            HELLO 3 AUTH default «hunter2» SETNAME a
            CONFIG SET requirepass «hunter2»
@@ -244,8 +246,8 @@ fn a_request_with_harmless_values_is_not_copied() {
 fn the_whole_value_of_a_secret_key_is_replaced() {
     let headers = "http.request.header.authorization http.request.header.proxy_authorization http.request.header.cookie \
                    http.response.header.set-cookie http.request.header.x_api_key http.request.header.x-hub-signature-256 \
-                   rpc.grpc.request.metadata.x-auth-token rpc.request.metadata.auth-bin";
-    let attributes = "password db.password DB_PASS user.newPassword2 client_secret aws.secretAccessKey refresh_token apiKey jwt";
+                   rpc.grpc.request.metadata.x-auth-token rpc.request.metadata.auth-bin http.request.header.x-honeycomb-team";
+    let attributes = "password db.password DB_PASS user.newPassword2 client_secret aws.secretAccessKey refresh_token apiKey jwt STRIPE_KEY";
     for (rule, keys) in [("secret_header", headers), ("secret_attribute", attributes)] {
         for key in keys.split(' ') {
             let sent = vec![
@@ -507,6 +509,7 @@ fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
         "'pwd':{",
         "curl ",
         "curl -u ",
+        "echo | --password-stdin ",
         "mysql '",
         "[SQL: pwd",
         "[SQL: pwd=?]\n[parameters: (",

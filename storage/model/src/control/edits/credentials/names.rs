@@ -71,6 +71,8 @@ const TOKENS_IN_CALLS: &[&str] = &[
     "sessid",
     "oauthverifier",
     "codeverifier",
+    "clientassertion",
+    "honeycombteam",
     "bearer",
 ];
 /// A `token` is secret, unless it follows one of these words.
@@ -109,6 +111,8 @@ const BEFORE_SECRET_KEY: &[&str] = &[
     "app",
     "application",
     "functions",
+    "openai",
+    "stripe",
 ];
 
 /// The kind of credential that a value with this name is.

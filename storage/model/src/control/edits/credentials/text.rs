@@ -35,6 +35,8 @@ pub(super) struct Search<'t> {
     /// The offsets up to which tokens of a known shape, and commands, have been read.
     pub(super) shapes_end: usize,
     pub(super) commands_end: usize,
+    /// The ends of the credentials in these commands, ascending.
+    pub(super) argument_ends: Vec<usize>,
     pub(super) found: Vec<Found>,
 }
 
@@ -134,9 +136,12 @@ impl<'t> Search<'t> {
             let value = rest.trim_ascii_start().strip_prefix(b"=")?;
             return self.literals(b"", value.trim_ascii_start(), ChangeReason::SecretSql);
         }
+        if name == b"--password-stdin" {
+            return self.piped_password(start);
+        }
         if name.starts_with(b"-") {
-            // `-psecret` has ended the reading of its command, maybe with a quote.
-            let has_value = matches!(self.commands_end.checked_sub(end), Some(0 | 1));
+            // As in `mysql -psecret`.
+            let has_value = self.argument_ends.binary_search(&end).is_ok();
             return (is_secret_option(name) && !has_value).then(|| self.argument(name, rest))?;
         }
         let rest = after_any(rest, &["\\\"", "\"", "'", "`"]).unwrap_or(rest);
