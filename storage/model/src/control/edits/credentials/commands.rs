@@ -1,10 +1,15 @@
 //! Finds the credentials among the arguments of a command, which is an array or a text.
 
+use std::ops::Range;
+
 use memchr::memmem;
 
 use super::names::{Place, is_harmless, secret_named};
 use super::text::{Found, LOOKAHEAD_BYTES, Search, is_in_name, quoted_len, run};
 use crate::otlp::report::ChangeReason;
+
+/// The levels of quotes within which commands are read: one for each kind of quote. Each level reads its bytes again.
+const MOST_NESTED_COMMANDS: usize = 2;
 
 /// How an option gives a credential.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -165,53 +170,78 @@ impl Search<'_> {
     /// Reads the command whose program ends at an offset: `mysql -px`, or `['mysql', '-px']` as exceptions print it.
     pub(super) fn command(&mut self, offset: usize) -> Option<()> {
         let (head, rest) = self.text.split_at_checked(offset + 1)?;
-        let program = Program::named(head)?;
-        let mut rest = rest.strip_prefix(b".exe").unwrap_or(rest);
-        let mut command = Command {
-            programs: vec![program],
+        let command = Command {
+            programs: vec![Program::named(head)?],
             awaited: None,
         };
-        rest = &rest[run(rest, |byte| b"\\\"'".contains(&byte))..];
-        loop {
-            while let [b'\\', b'\n', after @ ..] | [b' ' | b'\t' | b',' | b'\\', after @ ..] = rest
-            {
-                rest = after;
-            }
-            let (argument, len) = match rest {
-                [] | [b'\n' | b'|' | b';' | b'&' | b']', ..] => break,
-                [quote @ (b'"' | b'\''), content @ ..] => {
-                    rest = content;
-                    let len = run(content, |byte| byte != *quote && byte != b'\n');
-                    (&content[..len], content.len().min(len + 1))
-                }
-                [_, after @ ..] => {
-                    let word = &rest[..=run(after, |byte| !b" \n;\"'".contains(&byte))];
-                    // Quotes may begin within an argument: `-p'a b'`, `ann:"a b"`.
-                    if let ([b'-', _] | [.., b':' | b'='], [quote @ (b'"' | b'\''), content @ ..]) =
-                        (word, &rest[word.len()..])
-                    {
-                        let len =
-                            word.len() + 1 + quoted_len(content, &[*quote], |byte| byte == b'\n');
-                        (&rest[..len], rest.len().min(len + 1))
-                    } else {
-                        (word, word.len())
-                    }
-                }
-            };
+        let rest = rest.strip_prefix(b".exe").unwrap_or(rest);
+        let start = self.offset(rest) + run(rest, |byte| b"\\\"'".contains(&byte));
+        self.commands_end = self.arguments(start..self.text.len(), command, 0);
+        Some(())
+    }
+
+    /// Reads arguments up to the end of their command, and returns that offset. An argument in quotes may have commands of
+    /// its own, as in `ssh db 'mysql -px'`.
+    fn arguments(&mut self, place: Range<usize>, mut command: Command, depth: usize) -> usize {
+        let (text, mut start) = (&self.text[..place.end], place.start);
+        while let Some(argument) = Argument::first(text, &mut start) {
+            let whole = &text[argument.whole.clone()];
             // JSON within JSON escapes the closing quote.
-            let argument = argument.strip_suffix(b"\\").unwrap_or(argument);
-            if let Some(start) = command.credential_in(argument) {
-                let quotes = run(&argument[start..], |byte| b"\"'".contains(&byte));
-                let place = self.offset(rest);
-                self.argument_ends.push(place + argument.len());
+            let whole = whole.strip_suffix(b"\\").unwrap_or(whole);
+            if let Some(value) = command.credential_in(whole) {
+                let quotes = run(&whole[value..], |byte| b"\"'".contains(&byte));
+                let end = argument.whole.start + whole.len();
+                self.argument_ends.push(end);
                 self.found.push(Found {
-                    range: place + start + quotes..place + argument.len(),
+                    range: argument.whole.start + value + quotes..end,
                     rule: ChangeReason::SecretArgument,
                 });
+            } else if depth < MOST_NESTED_COMMANDS {
+                let mut inner = argument.quoted;
+                while !inner.is_empty() {
+                    inner.start = self.arguments(inner.clone(), Command::default(), depth + 1) + 1;
+                }
             }
-            rest = &rest[len..];
         }
-        self.commands_end = self.offset(rest);
-        Some(())
+        start
+    }
+}
+
+/// The place of an argument in a text.
+struct Argument {
+    /// Without the quotes around it, or the quote at its end.
+    whole: Range<usize>,
+    /// The part between quotes; empty without quotes.
+    quoted: Range<usize>,
+}
+
+impl Argument {
+    /// Reads the first argument from `start` on, and moves `start` behind it. `None` at the end of the command.
+    fn first(text: &[u8], start: &mut usize) -> Option<Self> {
+        let mut rest = &text[*start..];
+        while let [b'\\', b'\n', after @ ..] | [b' ' | b'\t' | b',' | b'\\', after @ ..] = rest {
+            rest = after;
+        }
+        *start = text.len() - rest.len();
+        let word = match rest {
+            [] | [b'\n' | b'|' | b';' | b'&' | b']', ..] => return None,
+            _ => &rest[..run(rest, |byte| !b" \n;\"'".contains(&byte))],
+        };
+        let (begin, end) = (*start, *start + word.len());
+        let (whole, quoted) = match (word, &rest[word.len()..]) {
+            ([], [quote, content @ ..]) => {
+                let len = run(content, |byte| byte != *quote && byte != b'\n');
+                (end + 1..end + 1 + len, end + 1..end + 1 + len)
+            }
+            // Quotes may begin within an argument: `-p'a b'`, `ann:"a b"`.
+            ([b'-', _] | [.., b':' | b'='], [quote @ (b'"' | b'\''), content @ ..]) => {
+                let len = quoted_len(content, &[*quote], |byte| byte == b'\n');
+                (begin..end + 1 + len, end + 1..end + 1 + len)
+            }
+            _ => (begin..end, end..end),
+        };
+        let has_quotes = whole.end > end;
+        *start = text.len().min(whole.end + usize::from(has_quotes));
+        Some(Self { whole, quoted })
     }
 }

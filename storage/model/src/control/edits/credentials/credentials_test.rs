@@ -73,6 +73,9 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            curl -sSu ann:"«a b»" h; mariadb.exe -p«x»; curl --oauth2-bearer «x» h
            curl -b id=«x» -u ann:«y» -b jar.txt h; mysqladmin -p«secret» password «new»
            kubectl exec mysql -- redis-cli -a «x»; echo -n «'x'» | docker login -u ann --password-stdin
+           sshpass -p «x» ssh db 'cd /srv; mysql -p«secret» shop' && curl 'https://a.example/login' -u ann:«y»
+           docker exec mysql sh -c "su -c 'mysql -p«x» shop'" cmd="redis-cli -a «y»"
+           login didn't work: mysql -p«x» shop
            AUTH «hunter2»
            HELLO 3 AUTH default «hunter2» SETNAME a
            CONFIG SET requirepass «hunter2»
@@ -90,6 +93,7 @@ const SECRET_TEXTS: [(ChangeReason, &str); 6] = [
            [(b'authorization', b'«Basic YW5u»'), ('x-api-key', '«k»'), ('accept', '*/*')]
            {"name":"DB_PASSWORD","value":"«x»"}
            rejected eyJhbGciOiJIUzI1NiJ9.eyJ«zdWIiOiIxIn0.c2lnbmF0dXJl» at 7
+           /webhooks/stripe/sk_live_«0123456789abcdefghij»
            using sk-proj-«0123456789abcdefghij» and ghp_«0123456789abcdefghij»
            /services/T«0000/B0000/abcdefghijklmnopqrstuvwx»?a=1
            https://discord.com/api/webhooks/«1234/0123456789abcdefghij0123456789abcdefghij0123456789abcdefghij»
@@ -509,6 +513,8 @@ fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
         "'pwd':{",
         "curl ",
         "curl -u ",
+        "curl a=\"\"",
+        "/webhooks/",
         "echo | --password-stdin ",
         "mysql '",
         "[SQL: pwd",
@@ -519,6 +525,20 @@ fn texts_that_consist_of_candidates_are_edited_and_at_most_doubled() {
         let stored = remove("", &sent).map_or(sent.len(), |edited| edited.request.len());
         assert!(stored <= 2 * sent.len(), "{piece}");
     }
+}
+
+/// Each row made the search go through all secret columns again.
+#[test]
+fn a_statement_with_many_secret_columns_and_rows_is_read_once() {
+    let (columns, rows) = ("pwd,".repeat(200_000), "(?),".repeat(200_000));
+    let sent = vec![
+        attribute(
+            "db.statement",
+            format!("INSERT INTO t ({columns}) VALUES {rows}"),
+        ),
+        attribute("db.query.parameter.199999", "x"),
+    ];
+    assert!(stored("", sent).ends_with("199999=***"));
 }
 
 proptest! {

@@ -39,7 +39,9 @@ impl SecretParameters {
                     depth += 1;
                     if depth == 1 {
                         place = 0;
-                        columns.retain(|_, _| is_in_rows);
+                    }
+                    if depth == 1 && !is_in_rows {
+                        columns.clear();
                     }
                 }
                 (b')', _) => depth = depth.saturating_sub(1),

@@ -2,7 +2,7 @@
 
 use memchr::memmem;
 
-use super::text::{Found, Search, run};
+use super::text::{Found, Search, ahead, run};
 use crate::otlp::report::ChangeReason;
 
 /// A kind of token that is known by its beginning, which stays.
@@ -82,9 +82,10 @@ impl Search<'_> {
                     || b"-_".contains(&byte)
                     || shape.punctuation.as_bytes().contains(&byte)
             };
-            let token = &rest[..run(rest, is_inside)];
-            self.shapes_end = start + token.len();
-            (shape.is_token)(token).then_some(start..self.shapes_end)?
+            // A path that is no token may have one further on.
+            (shape.is_token)(&rest[..run(ahead(rest), is_inside)]).then_some(())?;
+            self.shapes_end = start + run(rest, is_inside);
+            start..self.shapes_end
         } else {
             let body = rest
                 .strip_prefix(b"-----")
