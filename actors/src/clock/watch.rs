@@ -18,10 +18,9 @@ use wire::tenants_request::Body as Request;
 
 use super::record::{TimeRecord, are_apart};
 use super::{GuardedClock, History, known_hours};
-use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS, REJOIN_CALL_MS};
+use crate::limits::{CLOCK_RECORD_NANOS, DESCRIBE_MS, HOUSEKEEPING_TICK_MS, REJOIN_CALL_MS};
 use crate::membership::Member;
-use crate::node::NodeOptions;
-use crate::tenants::Peers;
+use crate::options::NodeOptions;
 
 const FILE: &str = "clock";
 
@@ -48,7 +47,7 @@ fn derive_record(state: &ClusterState, bucket_nanos: u64) -> Option<TimeRecord> 
 pub(crate) struct ClockWatch {
     pub(crate) clock: Arc<GuardedClock>,
     env: Env,
-    peers: Peers,
+    member: Member,
     path: PathBuf,
     /// The record that this process has last tried to save. It is locked during a round.
     saved: Mutex<Option<TimeRecord>>,
@@ -73,9 +72,7 @@ impl ClockWatch {
         let watch = Self {
             clock,
             env: env.clone(),
-            peers: Peers {
-                member: member.clone(),
-            },
+            member: member.clone(),
             path,
             saved: Mutex::default(),
         };
@@ -90,7 +87,7 @@ impl ClockWatch {
     /// begun or ended, and a node that has not seen a leap must not outvote them.
     async fn inherit_time(&self) {
         // The registration has needed only one of the sessions.
-        let mut peers = self.peers.member.link.peers();
+        let mut peers = self.member.link.peers();
         let linked = peers.wait_for(|all| all.values().any(|peer| peer.connected));
         let _ = tokio::time::timeout(Duration::from_millis(REJOIN_CALL_MS), linked).await;
         let readings = self.ask(None).await;
@@ -139,7 +136,7 @@ impl ClockWatch {
     /// After a leap, it returns the time of a majority that did not leap, if there is one.
     async fn round(&self) -> Option<UnixNanos> {
         let mut saved = self.saved.lock().await;
-        let nodes = self.peers.member.settings.state().nodes.len();
+        let nodes = self.member.settings.state().nodes.len();
         let majority = if self.clock.read().has_leapt() {
             self.consult(nodes).await
         } else {
@@ -189,9 +186,11 @@ impl ClockWatch {
 
     async fn ask(&self, confirmed: Option<UnixNanos>) -> Vec<wire::ClockReading> {
         let confirmed = confirmed.map(|time| time.0);
-        let request = Request::Clock(wire::ClockRequest { confirmed });
-        let (answers, _) = self.peers.ask_all(&request).await;
-        let readings = answers.into_iter().filter_map(|answer| match answer {
+        let body = Some(Request::Clock(wire::ClockRequest { confirmed }));
+        let request = wire::TenantsRequest { body };
+        let answers = self.member.call_all(&request, DESCRIBE_MS).await;
+        let bodies = answers.into_iter().filter_map(|(_, got)| got.ok()?.body);
+        let readings = bodies.filter_map(|answer| match answer {
             Answer::Clock(reading) => Some(reading),
             _ => None,
         });

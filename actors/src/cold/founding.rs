@@ -26,9 +26,8 @@ use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
 use super::inventory::trusted_hour;
 use crate::clock::record_time;
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
-use crate::membership::{Member, NodeStart, settings_dir};
-use crate::node::{NodeOptions, StartError, start_error};
-use crate::tenants::Changes;
+use crate::membership::{Changes, Member, NodeStart, settings_dir};
+use crate::options::{NodeOptions, StartError, start_error};
 
 /// The file in the data directory: a [`Source`] in JSON, a line break, and the object `settings`.
 const FILE: &str = "from-cold";
@@ -188,10 +187,7 @@ impl Founding {
         if ColdOrigin::in_force(&*member.settings.state()).is_some() {
             return Ok(());
         }
-        let changes = Changes {
-            env: env.clone(),
-            member: member.clone(),
-        };
+        let changes = Changes::new(env, member);
         self.import_all(&changes).await.map_err(failed)
     }
 

@@ -68,12 +68,12 @@ use crate::limits::{
     COLD_CREDIT_SHARE, COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS,
     COLD_WATCH_MS, FURTHER_OBJECTS_CREDIT_PERCENT,
 };
-use crate::membership::{Contact, Member};
-use crate::node::NodeOptions;
-use crate::tenants::Changes;
+use crate::membership::{Changes, Contact, Member};
+use crate::options::NodeOptions;
 use error::ColdError;
 use ownership::OwnStore;
 
+pub(crate) use erasure::pass::Progress;
 pub(crate) use founding::Founding;
 pub(crate) use peers::ColdServer;
 pub(crate) use port::ColdPort;
@@ -127,10 +127,7 @@ impl ColdNode {
         options: Arc<NodeOptions>,
     ) -> Arc<Self> {
         let node = Arc::new(Self {
-            changes: Changes {
-                env: shared.env.clone(),
-                member: member.clone(),
-            },
+            changes: Changes::new(&shared.env, &member),
             contact: Contact::new(member.settings.clone()),
             shared,
             member,

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::leadership::Leadership;
 use crate::limits::{CONTROLLER_TICK_MS, REGISTER_RETRY_MS, START_ID_MS};
-use crate::membership::{Registration, explain_refusal};
+use crate::membership::{Member, Registration, explain_refusal, peer_addresses};
 
 pub(crate) struct Controller;
 
@@ -35,6 +35,19 @@ pub(crate) struct ControllerArguments {
     pub(crate) peers: BTreeMap<NodeId, String>,
     /// The node is stopping and has marked itself down.
     pub(crate) stopping: Arc<AtomicBool>,
+}
+
+impl ControllerArguments {
+    pub(crate) fn of(member: &Member, env: &Env) -> Self {
+        Self {
+            env: env.clone(),
+            settings: member.settings.clone(),
+            link: Arc::clone(&member.link),
+            registration: member.registration.clone(),
+            peers: member.peers.clone(),
+            stopping: Arc::clone(&member.stopping),
+        }
+    }
 }
 
 /// Background jobs of the controller; at most one of each kind runs.
@@ -384,15 +397,6 @@ fn watch_settings(arguments: &ControllerArguments) {
             ));
         }
     });
-}
-
-/// The link addresses of all nodes except `this`.
-pub(crate) fn peer_addresses(cluster: &ClusterState, this: NodeId) -> BTreeMap<NodeId, String> {
-    let others = cluster.nodes.iter();
-    let others = others.filter(|(id, node)| **id != this && !node.addresses.link.is_empty());
-    others
-        .map(|(id, node)| (*id, node.addresses.link.clone()))
-        .collect()
 }
 
 fn log_command(command: &Command) {

@@ -8,4 +8,4 @@
 mod actor;
 mod leadership;
 
-pub(crate) use actor::{Controller, ControllerArguments, peer_addresses};
+pub(crate) use actor::{Controller, ControllerArguments};

@@ -77,7 +77,7 @@ impl Eraser {
         if with_pages
             .keys()
             .any(|tenant| deleted_tenants.contains(tenant))
-            || self.check_room(block.bytes).is_err()
+            || self.cold.check_draft_room(block.bytes).is_err()
         {
             return Ok(false);
         }
@@ -86,7 +86,7 @@ impl Eraser {
             ..ErasedTraces::default()
         });
         let rewritten = self.rewrite_block(block, &erased).await;
-        let cleared = self.clear_drafts().await;
+        let cleared = self.cold.clear_drafts().await;
         rewritten.and(cleared.map_err(|error| error.to_string()))?;
         self.renew_indexes().await.map(|()| true)
     }

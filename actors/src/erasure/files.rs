@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use spandrel_model::amount::format_rounded_size;
 use spandrel_model::tenancy::{ErasedTraces, Erasure, ErasureStep};
 use spandrel_pages::{FlushError, WriteError, has_erased, remove_outdated_indexes, rewrite_block};
 use spandrel_runtime::Stage;
 use spandrel_storage::block::{BlockError, BlockInfo};
 use spandrel_storage::journal::{JournalError, SliceInfo};
 
-use super::{Eraser, Progress};
+use super::Eraser;
+use crate::cold::Progress;
 use crate::limits::{COUNT_CREDIT_BYTES, NAMED_UNREADABLE_FILES};
 
 /// The slices that an erasure has yet to rewrite, and the number of all. A retry does not repeat the others.
@@ -39,7 +39,7 @@ impl Eraser {
             self.check_current(erased)?;
             let place = (left.total - left.slices.len(), left.total);
             progress.reach(ErasureStep::Journal, place).await;
-            self.check_room(slice.allocated_bytes)?;
+            self.cold.check_draft_room(slice.allocated_bytes)?;
             let rewritten = self.rewrite_slice(slice.id).await;
             rewritten.map_err(|error| error.to_string())?;
             left.slices.pop();
@@ -47,7 +47,8 @@ impl Eraser {
         self.rewrite_blocks(erased, progress).await?;
         if !erased.names.is_empty() {
             self.check_current(erased)?;
-            self.check_room(self.shared.counts.store.file_bytes())?;
+            self.cold
+                .check_draft_room(self.shared.counts.store.file_bytes())?;
             let rewritten = self.counts.erase(Arc::clone(erased)).await;
             rewritten.map_err(|error| error.to_string())?;
         }
@@ -68,19 +69,6 @@ impl Eraser {
             return Err("another erasure has begun".to_owned());
         }
         Ok(())
-    }
-
-    /// A new file stands beside the old one until it is complete, and the journal needs room meanwhile.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), String> {
-        let space = self.shared.env.disk.space(&self.options.data_dir);
-        let (free, needed) = (space.map_err(|error| error.to_string())?.free, 2 * bytes);
-        if free >= needed {
-            return Ok(());
-        }
-        let (free, needed) = (format_rounded_size(free), format_rounded_size(needed));
-        Err(format!(
-            "its disk has {free} free, and needs {needed} to write a file again"
-        ))
     }
 
     async fn rewrite_slice(&self, id: u64) -> Result<(), JournalError> {
@@ -171,7 +159,7 @@ impl Eraser {
                 );
             }
             Ok(Some(true)) => {
-                let dir = self.draft_dir(block.bytes).await?;
+                let dir = self.cold.draft_dir(block.bytes).await?;
                 rewrite_block(
                     &self.shared,
                     (bucket, dir.join("blocks").into()),

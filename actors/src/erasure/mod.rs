@@ -17,31 +17,25 @@ mod files;
 mod names;
 mod request;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_model::settings::Update;
 use spandrel_model::tenancy::{Erasure, ErasureReport, ErasureStep};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{Shared, Stage};
+use spandrel_runtime::Shared;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::cold::ColdNode;
+use crate::cold::{ColdNode, Progress};
 use crate::counts::CountsNode;
 use crate::limits::{
-    COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, ERASURE_LONGEST_RETRY_MS, ERASURE_REPORT_MS,
-    ERASURE_ROUND_MS, ERASURE_STRAGGLER_MS,
+    COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, ERASURE_LONGEST_RETRY_MS, ERASURE_ROUND_MS,
+    ERASURE_STRAGGLER_MS,
 };
-use crate::node::NodeOptions;
-use crate::tenants::Changes;
+use crate::membership::Changes;
 
 pub(crate) use names::NameFinder;
-
-/// The directory for blocks that are being built.
-const DRAFTS: &str = "erasing";
 
 /// The job of a node.
 pub(crate) struct Eraser {
@@ -50,7 +44,6 @@ pub(crate) struct Eraser {
     pub(crate) pages: Pages,
     pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
-    pub(crate) options: Arc<NodeOptions>,
 }
 
 /// The work that is due on a node.
@@ -60,14 +53,6 @@ enum Work {
     /// Some nodes are down or stuck. They may archive erased traces later, but the store need not keep these until then.
     EarlyStore,
     Store,
-}
-
-/// A report while its work runs.
-pub(crate) struct Progress<'a> {
-    eraser: &'a Eraser,
-    name: String,
-    report: ErasureReport,
-    sent_at: Instant,
 }
 
 impl Eraser {
@@ -174,7 +159,7 @@ impl Eraser {
             Work::EarlyStore | Work::Store => ErasureReport::STORE.to_owned(),
         };
         let mut progress = Progress {
-            eraser: self,
+            changes: &self.changes,
             report: ErasureReport::of(state, &name),
             name,
             sent_at: Instant::now(),
@@ -185,7 +170,8 @@ impl Eraser {
             Work::EarlyStore | Work::Store => self.cold.erase(&erased, &mut progress).await,
         };
         let done = done.and(
-            self.clear_drafts()
+            self.cold
+                .clear_drafts()
                 .await
                 .map(drop)
                 .map_err(|error| error.to_string()),
@@ -206,49 +192,5 @@ impl Eraser {
         }
         report.error = done.err();
         progress.send().await && progress.report.error.is_none()
-    }
-
-    async fn draft_dir(&self, bytes: u64) -> Result<Arc<Path>, String> {
-        let dir = self.clear_drafts().await;
-        self.check_room(bytes)?;
-        dir.map_err(|error| error.to_string())
-    }
-
-    /// Empties the directory for drafts, and returns it.
-    async fn clear_drafts(&self) -> std::io::Result<Arc<Path>> {
-        let dir = Arc::from(self.options.data_dir.join(DRAFTS));
-        let disk = Arc::clone(&self.shared.env.disk);
-        let clear = move || disk.remove_dir_all(&dir).map(|()| dir);
-        self.shared.block(Stage::Seal, clear).await
-    }
-}
-
-impl Progress<'_> {
-    /// Notes the place in a step, and now and then tells the cluster.
-    pub(crate) async fn reach(&mut self, step: ErasureStep, (done, total): (usize, usize)) {
-        (self.report.step, self.report.done, self.report.total) = (step, done as u64, total as u64);
-        if self.sent_at.elapsed() >= Duration::from_millis(ERASURE_REPORT_MS) {
-            self.send().await;
-        }
-    }
-
-    /// An empty directory on a disk with room for a draft of about this size.
-    pub(crate) async fn draft_dir(&self, bytes: u64) -> Result<Arc<Path>, String> {
-        self.eraser.draft_dir(bytes).await
-    }
-
-    async fn send(&mut self) -> bool {
-        self.sent_at = Instant::now();
-        let state = self.eraser.state();
-        match Update::named(&*state, &self.name, Some(&self.report)) {
-            Ok(update) if update.is_in_force => true,
-            Ok(update) => self
-                .eraser
-                .changes
-                .store_unrecorded(&[update])
-                .await
-                .is_ok(),
-            Err(_) => false,
-        }
     }
 }

@@ -18,7 +18,7 @@ use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
 use super::NameFinder;
 use crate::limits::{MAX_ERASED_TEXTS, SHOWN_ERASED_NAMES};
-use crate::tenants::{Changes, unavailable};
+use crate::membership::{Changes, unavailable};
 
 impl Changes {
     /// Returns once this node hides the traces. The result is the number of those whose names may stay in the counts.

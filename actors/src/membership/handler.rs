@@ -15,11 +15,11 @@ use spandrel_runtime::wire::refusal::Reason;
 use tokio::sync::Semaphore;
 
 use super::Member;
+use super::change::Changes;
 use super::keyring::link_secret;
 use super::message::{Answer, Description, Join, Joined, Refused, Request};
 use super::token::valid_tokens;
 use crate::limits::{MAX_PEER_CALLS, RUNNING_CALL_MS};
-use crate::tenants::Changes;
 
 impl Member {
     pub(super) fn describe(&self) -> Description {
@@ -185,10 +185,7 @@ impl Admission {
             before: String::new(),
             after: "joined".to_owned(),
         };
-        let changes = Changes {
-            env: self.env.clone(),
-            member: self.member.clone(),
-        };
+        let changes = Changes::new(&self.env, &self.member);
         let admitted = changes.propose(&author, action, &difference).await;
         admitted.map_err(|error| match error.class {
             ErrorClass::Invalid => refused(Reason::Refused, error.message),

@@ -16,7 +16,7 @@ use crate::limits::{
     JOIN_CALL_MS, JOIN_DEADLINE_MS, JOIN_KEY_GRACE_MS, JOIN_PAUSE_MS, REJOIN_CALL_MS,
     WAITING_LOG_MS,
 };
-use crate::node::{StartError, start_error};
+use crate::options::{StartError, start_error};
 
 /// Advice for an operator who has started a copy of a running node.
 pub(super) const CLONED_DIRECTORY: &str = "this data directory is a copy of its directory. To add a node, run `spandrel node join ADDRESS` with an empty --data-dir; to move the node, stop it and then copy its directory again";

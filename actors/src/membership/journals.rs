@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::Member;
 use super::message::{Answer, Request};
 use crate::limits::{COMPARE_JOURNALS_MS, COMPARE_RETRY_MS, REJOIN_CALL_MS};
-use crate::node::{StartError, start_error};
+use crate::options::{StartError, start_error};
 
 impl Member {
     /// Gives up the roles for which this node lacks records. From now on it also answers others that start.

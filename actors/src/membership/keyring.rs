@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::token::valid_tokens;
 use super::{JoinSecret, NodeStart};
-use crate::node::NodeOptions;
+use crate::options::NodeOptions;
 
 const FILE: &str = "link.secret";
 

@@ -10,15 +10,24 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use spandrel_link::PeerService;
 use spandrel_model::ids::NodeId;
+use spandrel_raft::ClusterState;
 use spandrel_raft::limits::MAX_NODES;
 use tokio::time::Instant;
 
 use super::Member;
 use super::join::{CLONED_DIRECTORY, reason_of};
 use super::message::{Answer, Location, Reason, Refused, Request};
-use crate::controller::peer_addresses;
 use crate::limits::{JOIN_PAUSE_MS, REJOIN_CALL_MS, RUNNING_CALL_MS, WAITING_LOG_MS};
-use crate::node::{StartError, start_error};
+use crate::options::{StartError, start_error};
+
+/// The link addresses of all nodes except `this`.
+pub(crate) fn peer_addresses(cluster: &ClusterState, this: NodeId) -> BTreeMap<NodeId, String> {
+    let others = cluster.nodes.iter();
+    let others = others.filter(|(id, node)| **id != this && !node.addresses.link.is_empty());
+    others
+        .map(|(id, node)| (*id, node.addresses.link.clone()))
+        .collect()
+}
 
 /// The answers of one round over the addresses.
 #[derive(Default)]

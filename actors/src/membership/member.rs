@@ -1,7 +1,6 @@
 //! A node as a member of its cluster: its links, its part of the Raft group, its registration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -16,17 +15,17 @@ use spandrel_raft::state::{NodeRegistration, ShardRecord};
 use spandrel_raft::{Command, DirectoryIdentity, RaftOptions, Settings, Start, Survey, survey};
 use spandrel_runtime::{Env, Shared, StartPhase};
 
+use super::change::Changes;
 use super::handler::MembershipHandler;
 use super::join::{ask_to_join, check_membership, check_return};
 use super::keyring::{self, Keyring};
+use super::locate::peer_addresses;
 use super::message::{Answer, Join, Location, Request};
 use super::raft_link::{RaftHandler, RaftLink};
 use super::register::{Registration, register};
 use super::{NodeStart, PeerRouter};
-use crate::controller::{ControllerArguments, peer_addresses};
-use crate::identity::StartIds;
-use crate::node::{NodeOptions, StartError, start_error};
-use crate::tenants::Changes;
+use crate::directory::identity::StartIds;
+use crate::options::{NodeOptions, StartError, settings_dir, start_error};
 
 /// The node that founds a cluster; it assigns the ids of all others.
 const FIRST_NODE: NodeId = NodeId(1);
@@ -40,11 +39,11 @@ pub(crate) struct Member {
     pub(crate) router: Arc<PeerRouter>,
     /// Number of this registration; messages to other nodes carry it.
     pub(crate) incarnation: u64,
-    registration: Registration,
+    pub(crate) registration: Registration,
     /// The other nodes as this one knew them when it opened its settings.
-    peers: BTreeMap<NodeId, String>,
+    pub(crate) peers: BTreeMap<NodeId, String>,
     /// The node is stopping: it does not register again when it is marked down.
-    pub(super) stopping: Arc<AtomicBool>,
+    pub(crate) stopping: Arc<AtomicBool>,
     /// The shards that the directory was writing before this start.
     pub(super) last_writes: Arc<LastWrites>,
     /// The node's storage, once it is open.
@@ -186,10 +185,7 @@ impl Member {
         }
         self.incarnation = register(&self.settings, &self.registration, env).await?;
         if founds && alone && self.settings.state().shard_map.is_empty() {
-            let changes = Changes {
-                env: env.clone(),
-                member: self.clone(),
-            };
+            let changes = Changes::new(env, self);
             let founded = changes.found_link_secret().await;
             founded.map_err(|error| start_error("found the cluster")(&error))?;
             let node = self.node();
@@ -211,17 +207,6 @@ impl Member {
         proposed
             .map(drop)
             .map_err(|error| start_error("found the cluster")(&error))
-    }
-
-    pub(crate) fn controller(&self, env: &Env) -> ControllerArguments {
-        ControllerArguments {
-            env: env.clone(),
-            settings: self.settings.clone(),
-            link: Arc::clone(&self.link),
-            registration: self.registration.clone(),
-            peers: self.peers.clone(),
-            stopping: Arc::clone(&self.stopping),
-        }
     }
 
     /// The answer of another member; `None` if it gives none in time.
@@ -257,12 +242,6 @@ impl Member {
         self.link.close().await;
         self.router.close();
     }
-}
-
-/// The directory of the settings and their log within a data directory.
-#[must_use]
-pub fn settings_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("raft")
 }
 
 /// Determines the node's identity: a used directory keeps the one it has, a new one founds or joins a cluster.

@@ -5,6 +5,7 @@
 
 mod admin;
 mod calls;
+mod change;
 mod contact;
 mod handler;
 mod join;
@@ -22,21 +23,21 @@ mod raft_link;
 #[cfg(test)]
 mod raft_link_test;
 mod register;
+mod replication;
 mod rotation;
 mod router;
-mod start;
 mod stop;
 mod token;
 mod view;
 
+pub use crate::options::{JoinSecret, NodeStart, settings_dir};
 pub(crate) use calls::{Answered, Asker, Serves, UNKNOWN_REQUEST};
+pub(crate) use change::{Changes, check_free, command_groups, unavailable};
 pub(crate) use contact::Contact;
 pub use keyring::keep_link_secret;
+pub(crate) use locate::peer_addresses;
 pub(crate) use member::Member;
-pub use member::settings_dir;
 pub(crate) use protocol::await_same_protocol;
 pub(crate) use register::{Registration, explain_refusal};
 pub use router::PeerRouter;
-pub use start::NodeStart;
-pub use token::JoinSecret;
 pub(crate) use view::under_replicated_shards;

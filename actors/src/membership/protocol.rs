@@ -16,7 +16,7 @@ use super::member::{joining_link, other_addresses};
 use super::message::Request;
 use super::settings_dir;
 use crate::limits::{JOIN_PAUSE_MS, REJOIN_CALL_MS, WAITING_LOG_MS};
-use crate::node::{NodeOptions, StartError};
+use crate::options::{NodeOptions, StartError};
 
 /// Returns once no other node speaks another protocol, or some member speaks this one. In that case the cluster was
 /// upgraded, and a node that was forgotten must not hold up the others.

@@ -7,9 +7,9 @@ use spandrel_raft::state::NodeRegistration;
 use spandrel_raft::{Applied, ClusterState, Command, Conflict, ProposeError, Settings};
 use spandrel_runtime::{Env, StartPhase};
 
-use crate::identity::StartIds;
+use crate::directory::identity::StartIds;
 use crate::limits::{REGISTER_RETRY_MS, WAITING_LOG_MS};
-use crate::node::{StartError, start_error};
+use crate::options::{StartError, start_error};
 
 /// The data that a node registers with, at its start and after it was marked down.
 #[derive(Debug, Clone)]

@@ -11,10 +11,10 @@ use spandrel_model::tenancy::{Author, JoinToken, LinkSecret};
 use spandrel_raft::ClusterState;
 use tokio::time::{sleep, timeout};
 
+use super::change::{Changes, unavailable};
 use super::keyring::link_secret;
 use super::message::{Answer, Request};
 use crate::limits::{DESCRIBE_MS, JOIN_PAUSE_MS, ROTATION_RETRY_MS, ROTATION_WAIT_MS};
-use crate::tenants::{Changes, unavailable};
 
 impl Changes {
     /// Replaces the link secret, and revokes all join tokens, because a removed node knows their keys.

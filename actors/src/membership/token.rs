@@ -1,7 +1,5 @@
 //! Join tokens: random, shown once, stored as a hash.
 
-use std::fmt;
-
 use spandrel_link::{Credential, Key};
 use spandrel_model::cluster::NewJoinToken;
 use spandrel_model::error::{ErrorClass, PortError};
@@ -11,45 +9,9 @@ use spandrel_model::tenancy::{Author, JoinToken};
 use spandrel_raft::ClusterState;
 use spandrel_raft::limits::MAX_JOIN_TOKENS;
 
+use super::change::Changes;
 use crate::limits::JOIN_TOKEN_SECONDS;
-use crate::tenants::Changes;
-
-/// Makes a token recognisable in logs and repositories.
-const PREFIX: &str = "spandrel-join-";
-
-/// A join token. `Debug` hides it, and it is never logged.
-#[derive(Clone, PartialEq, Eq)]
-pub struct JoinSecret(String);
-
-impl fmt::Debug for JoinSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JoinSecret(..)")
-    }
-}
-
-impl JoinSecret {
-    /// Makes a token of 256 random bits.
-    #[must_use]
-    pub fn from_random(bits: [u8; 32]) -> Self {
-        Self(format!("{PREFIX}{}", const_hex::encode(bits)))
-    }
-
-    /// Takes a token as a user typed it.
-    #[must_use]
-    pub fn from_text(text: &str) -> Self {
-        Self(text.trim().to_owned())
-    }
-
-    /// The token itself, for its user.
-    #[must_use]
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-
-    pub(super) fn key(&self) -> Key {
-        Key::of_text(Credential::JoinSecret, &self.0)
-    }
-}
+use crate::options::JoinSecret;
 
 /// The keys of the join tokens that have not expired by `now`.
 pub(super) fn valid_tokens(
@@ -103,22 +65,8 @@ impl Changes {
         let updates: Result<Vec<_>, _> = removed.chain([Ok(update)]).collect();
         self.store_all(author, &updates?, &difference).await?;
         Ok(NewJoinToken {
-            token: secret.0,
+            token: secret.reveal().to_owned(),
             expires: token.expires,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_is_not_shown_by_accident() {
-        let secret = JoinSecret::from_random([7; 32]);
-        assert!(!format!("{secret:?}").contains("0707"));
-        assert!(secret.reveal().starts_with("spandrel-join-0707"));
-        let pasted = JoinSecret::from_text(&format!(" {}\n", secret.reveal()));
-        assert_eq!(pasted.key(), secret.key());
     }
 }

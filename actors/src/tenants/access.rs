@@ -22,13 +22,13 @@ use spandrel_runtime::{Derived, Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
+use super::Callers;
 use super::peers::Peers;
 use super::refusal::{refuse, wrong_tenant};
 use super::session::{Session, is_session};
 use super::token::{digest, is_token, new_token};
-use super::{Callers, Changes};
 use crate::limits::{MAX_ACCESS_TOKENS, MAX_TOKEN_NAME_CHARS};
-use crate::membership::Contact;
+use crate::membership::{Changes, Contact};
 
 /// The port for access of a node.
 pub(crate) struct AccessPort {

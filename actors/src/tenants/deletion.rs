@@ -1,6 +1,5 @@
 //! Deletes tenants. The record of a deletion hides the traces at once; pruning and the expiry of archives remove them.
 
-use spandrel_model::amount::{SECONDS_PER_DAY, format_period};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::settings::{
@@ -10,12 +9,11 @@ use spandrel_model::tenancy::{ArchivesLeft, Author, DeletedTenant, DeletionView}
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::Action;
 use spandrel_runtime::Shared;
-use std::time::Duration;
 
-use super::change::unavailable;
-use super::{Changes, TenantsPort};
+use super::TenantsPort;
 use crate::clock::known_hours;
 use crate::limits::{DELETION_MARGIN_SECONDS, LIMITS_PER_COMMAND};
+use crate::membership::unavailable;
 
 impl TenantsPort {
     pub(super) async fn delete_tenant(
@@ -126,54 +124,4 @@ fn check_deletion(
         "all traces, archives, tokens and limits of tenant `{tenant}` would be deleted, and nothing brings them back; confirm it with --i-accept-loss{leap}"
     );
     Err(PortError::new(ErrorClass::Invalid, "loss", message))
-}
-
-/// Checks that the name of a deleted tenant can be used again.
-pub(super) fn check_free(
-    state: &ClusterState,
-    tenant: &TenantId,
-    now: UnixNanos,
-) -> Result<(), PortError> {
-    let Some(deleted) = DeletedTenant::of(state, tenant).filter(|one| now < one.free_at) else {
-        return Ok(());
-    };
-    let unit = if deleted.free_at.leaps_from(now) {
-        SECONDS_PER_DAY
-    } else {
-        60
-    };
-    let units = deleted
-        .free_at
-        .since(now)
-        .div_ceil(unit * UnixNanos::PER_SECOND);
-    let message = format!(
-        "tenant `{tenant}` was deleted, and a new tenant could still see what remains of its traces: choose another name, or wait; its name is free again in {}",
-        format_period(Duration::from_secs(units * unit))
-    );
-    Err(PortError::new(ErrorClass::Invalid, "tenant_deleted", message).with_tenant(tenant))
-}
-
-impl Changes {
-    /// Prepares the creation of a tenant whose name a deleted one may have had.
-    pub(super) async fn free_name(&self, tenant: &TenantId) -> Result<(), PortError> {
-        let state = self.member.settings.linearizable().await;
-        let state = state.map_err(|error| unavailable(&error))?;
-        check_free(&state, tenant, self.env.now())?;
-        // A token that was created during the deletion must not open the new tenant.
-        self.remove_settings_of(tenant).await
-    }
-
-    /// Removes the settings that a deleted tenant still has.
-    async fn remove_settings_of(&self, tenant: &TenantId) -> Result<(), PortError> {
-        let state = self.member.settings.state();
-        if DeletedTenant::of(&*state, tenant).is_none() {
-            return Ok(());
-        }
-        for updates in DeletedTenant::removals(&*state, tenant)?.chunks(LIMITS_PER_COMMAND) {
-            let action = state.action(updates).map_err(|error| unavailable(&error))?;
-            self.propose(&Author::default(), action, &Difference::default())
-                .await?;
-        }
-        Ok(())
-    }
 }

@@ -8,15 +8,13 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use spandrel_model::cold::Cold;
 use spandrel_model::error::PortError;
 use spandrel_model::future::{BoxFuture, PortFuture};
-use spandrel_model::ids::TraceId;
-use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::ids::{NodeId, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::ports::Query;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
-use spandrel_model::tenancy::ErasureView;
 use spandrel_model::tenancy::{
-    AppliedChange, Author, Consent, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView,
-    LimitsFile, LossView, OwnLimits, TenantView, Tenants, Tier,
+    AppliedChange, Author, Consent, DEFAULT_TIER, DeletionView, ErasureView, KeysView, Limit,
+    LimitView, LimitsFile, LossView, OwnLimits, TenantView, Tenants, Tier,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
@@ -24,13 +22,12 @@ use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
-use super::change::command_groups;
-use super::deletion::check_free;
+use super::keys;
 use super::peers::Peers;
 use super::server::use_from_wire;
-use super::{Changes, keys};
 use crate::erasure::NameFinder;
 use crate::limits::PROPOSALS_AT_ONCE;
+use crate::membership::{Changes, check_free, command_groups};
 
 pub(crate) struct TenantsPort {
     pub(crate) shared: Arc<Shared>,

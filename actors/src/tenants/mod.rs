@@ -1,9 +1,7 @@
-//! Tokens, access and limits: decides about requests, divides the limits of tenants among the nodes, and replicates the
-//! changes of operators.
+//! Tokens, access and limits: decides about requests, and divides the limits of tenants among the nodes.
 
 mod access;
 mod callers;
-mod change;
 mod deletion;
 mod expiry;
 mod keys;
@@ -11,7 +9,6 @@ mod ledger;
 mod limits;
 mod peers;
 mod refusal;
-mod replication;
 mod retention;
 mod server;
 mod session;
@@ -23,7 +20,6 @@ mod token;
 
 pub(crate) use access::AccessPort;
 pub(crate) use callers::Callers;
-pub(crate) use change::{Changes, unavailable};
 pub(crate) use expiry::TokenExpiries;
 pub(crate) use limits::TenantsPort;
 pub(crate) use peers::Peers;

@@ -44,7 +44,7 @@ impl Peers {
     }
 
     /// Asks all other nodes at once. Also returns those that did not answer.
-    pub(crate) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
+    pub(super) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
         let request = wire::TenantsRequest {
             body: Some(request.clone()),
         };

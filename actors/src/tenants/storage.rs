@@ -16,10 +16,9 @@ use tokio::time::Instant;
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
-use super::Changes;
-use super::change::command_groups;
 use super::peers::Peers;
 use crate::limits::{MAX_REPORTED_HOURS, STORAGE_CHECK_MS};
+use crate::membership::{Changes, command_groups};
 
 pub(crate) struct StorageLimits {
     pub(crate) shared: Arc<Shared>,

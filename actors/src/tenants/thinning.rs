@@ -16,9 +16,10 @@ use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
-use super::{Changes, Peers};
+use super::Peers;
 use crate::limits::{DISK_FORECAST_NANOS, OVERDUE_MOVE_SECONDS};
-use crate::node::NodeOptions;
+use crate::membership::Changes;
+use crate::options::NodeOptions;
 
 /// The shortage that the leader has stored, and whether the policy in force is thinned for it.
 pub(crate) fn disk_shortage(shared: &Shared, state: &ClusterState) -> Option<DiskShortage> {
@@ -85,10 +86,7 @@ impl Thinner {
         let Ok(update) = Update::named(&*state, "", next.as_ref()) else {
             return;
         };
-        let changes = Changes {
-            env: self.shared.env.clone(),
-            member: self.peers.member.clone(),
-        };
+        let changes = Changes::new(&self.shared.env, &self.peers.member);
         match (changes.store_unrecorded(&[update]).await, next) {
             (Err(error), _) => tracing::warn!(%error, "the forecast of the disks is not stored"),
             (Ok(()), None) => tracing::info!("the retention fits all disks again"),

@@ -1,12 +1,11 @@
-//! The direction of imports inside the crates `api` and `query`. A room is a folder or a file at the top of the sources.
+//! The direction of imports inside crates. A room is a folder or a file at the top of the sources.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{assert_none, files_ending};
 
-const SOURCES: &str = "api/src";
 /// Libraries of HTTP and gRPC. Each name stands for its family too, such as `tonic_types`.
 const HTTP: &[&str] = &["axum", "http", "hyper", "tonic", "tower"];
 const BELOW_PROTOCOLS: &[&str] = &["server", "analysis", "wire", "dto", "input", "limits"];
@@ -154,14 +153,24 @@ fn follow<'a>(
     }
 }
 
+/// The source files of a crate, by their paths inside `folder`.
+fn sources_in(folder: &str) -> BTreeMap<PathBuf, String> {
+    let inside = |(file, text): (PathBuf, _)| Some((file.strip_prefix(folder).ok()?.into(), text));
+    let sources = BTreeMap::from_iter(files_ending("rs").into_iter().filter_map(inside));
+    assert!(!sources.is_empty(), "{folder} has moved");
+    sources
+}
+
+fn module_of(file: &Path) -> Vec<&str> {
+    let names = file.iter().map(|name| name.to_str().expect("a name"));
+    let names = names.map(|name| name.trim_end_matches(".rs"));
+    let names = names.filter(|name| *name != "mod");
+    ["crate"].into_iter().chain(names).collect()
+}
+
 /// The imports of a file that its room may not have. `library` is the source of `lib.rs`.
 fn wrong_imports(file: &Path, source: &str, library: &str) -> Vec<String> {
-    let file = file.with_extension("");
-    let names = file.iter().map(|name| name.to_str().expect("a name"));
-    let module: Vec<&str> = ["crate"]
-        .into_iter()
-        .chain(names.filter(|name| *name != "mod"))
-        .collect();
+    let module = module_of(file);
     let Some((room, may, never)) = ROOMS.iter().find(|(room, ..)| *room == module[1]) else {
         return vec![format!("{} has no row in this test", module[1])];
     };
@@ -185,14 +194,11 @@ fn wrong_imports(file: &Path, source: &str, library: &str) -> Vec<String> {
 
 #[test]
 fn rooms_of_api_import_in_one_direction() {
-    let sources: BTreeMap<_, _> = files_ending("rs").into_iter().collect();
-    let library = &sources[&Path::new(SOURCES).join("lib.rs")];
+    let sources = sources_in("api/src");
     let mut broken = Vec::new();
     for (file, source) in &sources {
-        if let Ok(inside) = file.strip_prefix(SOURCES) {
-            let wrong = wrong_imports(inside, source, library).into_iter();
-            broken.extend(wrong.map(|path| format!("{}: {path}", file.display())));
-        }
+        let wrong = wrong_imports(file, source, &sources[Path::new("lib.rs")]).into_iter();
+        broken.extend(wrong.map(|path| format!("{}: {path}", file.display())));
     }
     assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
 }
@@ -224,6 +230,26 @@ fn wrong_imports_are_seen_in_every_spelling() {
     assert_eq!(check("zipkin/mod.rs", "").len(), 1);
 }
 
+/// Checks that each room imports only rooms of earlier rows. Only the last row may use the items of `lib.rs`.
+fn assert_order(folder: &str, rows: &[&str]) {
+    let has = |row: &str, room: &str| row.split(' ').any(|name| name == room);
+    let rank = |room: &str| rows.iter().position(|row| has(row, room));
+    let mut broken = Vec::new();
+    for (file, source) in sources_in(folder) {
+        let module = module_of(&file);
+        let own = rank(module[1]).expect("each room is in the list");
+        for path in paths(&module, &source) {
+            if let ["crate", name, ..] = path[..]
+                && name != module[1]
+                && rank(name).map_or(own + 1 < rows.len(), |other| other >= own)
+            {
+                broken.push(format!("{}: {}", file.display(), path.join("::")));
+            }
+        }
+    }
+    assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
+}
+
 /// The rooms of `actors/query`. Each imports only earlier ones.
 const QUERY_ROOMS: [&str; 11] = [
     "limits",
@@ -253,45 +279,41 @@ const TIERS: [&str; 8] = [
 
 #[test]
 fn rooms_of_query_import_in_one_direction_and_kinds_know_no_tier() {
-    let (mut broken, mut kinds) = (Vec::new(), 0);
-    for (file, source) in files_ending("rs") {
-        let Ok(inside) = file
-            .strip_prefix("actors/query/src")
-            .map(|one| one.with_extension(""))
-        else {
-            continue;
-        };
-        let names = inside.iter().map(|name| name.to_str().expect("a name"));
-        let module = Vec::from_iter(
-            ["crate"]
-                .into_iter()
-                .chain(names.filter(|name| *name != "mod")),
-        );
-        let rank = |room| QUERY_ROOMS.iter().position(|known| *known == room);
-        let (own, is_kind) = (
-            rank(module[1]).expect("each room is in the list"),
-            module[1] == "kinds",
-        );
-        let wrong = paths(&module, &source)
-            .into_iter()
-            .filter(|path| match path[..] {
-                ["crate", room, ..] => rank(room).is_none_or(|other| other > own),
-                // The sheets of counts are on every node, and in no other tier.
-                ["spandrel_storage", part, ..] => is_kind && part != "counts",
-                _ => false,
-            });
+    assert_order("actors/query/src", &QUERY_ROOMS);
+    let mut broken = Vec::new();
+    for (file, source) in sources_in("actors/query/src/kinds") {
+        let mut wrong = paths(&[], &source);
+        // The sheets of counts are on every node, and in no other tier.
+        wrong.retain(|path| matches!(path[..], ["spandrel_storage", part, ..] if part != "counts"));
         let words = Vec::from_iter(source.lines().flat_map(tokens));
         let reaching = words
             .windows(2)
-            .filter(|pair| is_kind && pair[0] == "." && TIERS.contains(&pair[1]));
-        let wrong = wrong
-            .map(|path| path.join("::"))
-            .chain(reaching.map(<[_]>::concat));
+            .filter(|pair| pair[0] == "." && TIERS.contains(&pair[1]));
+        let wrong = wrong.iter().map(|path| path.join("::"));
+        let wrong = wrong.chain(reaching.map(<[_]>::concat));
         broken.extend(wrong.map(|what| format!("{}: {what}", file.display())));
-        kinds += usize::from(is_kind);
     }
-    assert!(kinds > 0, "the kinds have moved");
     assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
+}
+
+/// The rooms of `actors`, in rows. Each imports only those of earlier rows.
+const ACTORS_ROOMS: [&str; 11] = [
+    "limits",
+    "options",
+    "directory archive_scan",
+    "membership",
+    "clock controller counts dry_run linker",
+    "cold",
+    "erasure",
+    "tenants",
+    "housekeeping",
+    "node",
+    "lib query_test",
+];
+
+#[test]
+fn rooms_of_actors_import_in_one_direction() {
+    assert_order("actors/src", &ACTORS_ROOMS);
 }
 
 /// The rooms of `storage/model`. Each imports only earlier ones.
@@ -299,28 +321,20 @@ const MODEL_ROOMS: [&str; 6] = ["base", "spans", "language", "sampling", "counts
 
 #[test]
 fn rooms_of_the_model_import_in_one_direction() {
-    let sources = files_ending("rs");
-    let modules = sources.iter().filter_map(|(file, source)| {
-        let names = file.strip_prefix("storage/model/src").ok()?.iter();
-        let names = names.map(|name| name.to_str().expect("a name").trim_end_matches(".rs"));
-        let module = Vec::from_iter(
-            ["crate"]
-                .into_iter()
-                .chain(names.filter(|name| *name != "mod")),
-        );
-        (module[1] != "lib").then_some((file, source, module))
-    });
-    let modules = Vec::from_iter(modules);
+    let mut sources = sources_in("storage/model/src");
+    sources.remove(Path::new("lib.rs"));
     // The library exports each module of a room under its own name.
     let mut ranks = BTreeMap::new();
-    for (file, _, module) in &modules {
+    for file in sources.keys() {
+        let module = module_of(file);
         let rank = MODEL_ROOMS.iter().position(|room| *room == module[1]);
         let rank = rank.unwrap_or_else(|| panic!("{} is in no room", file.display()));
         ranks.extend(module[1..].iter().take(2).map(|name| (*name, rank)));
     }
     let mut broken = Vec::new();
-    for (file, source, module) in &modules {
-        for path in paths(module, source) {
+    for (file, source) in &sources {
+        let module = module_of(file);
+        for path in paths(&module, source) {
             if let ["crate", name, ..] = path[..]
                 && ranks.get(name).is_none_or(|rank| *rank > ranks[module[1]])
             {

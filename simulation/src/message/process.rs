@@ -1,4 +1,4 @@
-//! Processes: their start from the disk, and their periodic work (production: `starting.rs`, `replay/`).
+//! Processes: their start from the disk, and their periodic work (production: `node/starting.rs`, `replay/`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

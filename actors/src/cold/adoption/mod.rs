@@ -29,7 +29,7 @@ use super::{ColdNode, OwnStore};
 use crate::limits::{
     ADOPTION_ATTEMPTS, ADOPTION_REVISION_STEP, COLD_RETRY_MS, NAMED_ADOPTION_FAULTS,
 };
-use crate::node::StartError;
+use crate::options::StartError;
 
 /// The record of this cluster's adoption.
 fn progress(state: &ClusterState) -> Adoption {

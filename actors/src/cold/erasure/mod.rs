@@ -1,6 +1,7 @@
 //! Erases traces from the store. An archive with one becomes a block again, without it, and that is archived. The manifest
 //! changes when the new objects have been read back, and the old ones then go as [`strays`].
 
+pub(super) mod pass;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +21,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::error::ColdError;
 use super::{ColdNode, OwnStore};
-use crate::erasure::Progress;
 use crate::limits::{COUNT_CREDIT_BYTES, DOWNLOAD_ID_BYTES};
+use pass::Progress;
 
 impl ColdNode {
     /// The leader's pass over the store, if there is one. A tenant that fails does not hold up the others.
@@ -44,7 +45,7 @@ impl ColdNode {
         for (done, tenant) in erased.tenants.keys().enumerate() {
             let place = (done, erased.tenants.len());
             progress.reach(ErasureStep::Archives, place).await;
-            outcome = outcome.and(self.erase_tenant(tenant, erased, progress).await);
+            outcome = outcome.and(self.erase_tenant(tenant, erased).await);
         }
         outcome.map_err(|error| error.to_string())
     }
@@ -79,7 +80,6 @@ impl ColdNode {
         &self,
         tenant: &TenantId,
         erased: &Arc<ErasedTraces>,
-        progress: &Progress<'_>,
     ) -> Result<(), ColdError> {
         let (mut seen, mut outcome) = (BTreeSet::new(), Ok(()));
         // An archive is not found while another one has all its spans.
@@ -94,7 +94,7 @@ impl ColdNode {
                 break;
             }
             for (head, parts) in suspects.into_values() {
-                match self.rewrite_archive((&head, parts), erased, progress).await {
+                match self.rewrite_archive((&head, parts), erased).await {
                     Err(error) if error.is_about_one_object() => outcome = outcome.and(Err(error)),
                     rewritten => rewritten?,
                 }
@@ -142,7 +142,6 @@ impl ColdNode {
         &self,
         (head, parts): (&Arc<Head>, BTreeSet<usize>),
         erased: &Arc<ErasedTraces>,
-        progress: &Progress<'_>,
     ) -> Result<(), ColdError> {
         let (own, old) = (self.store_of_leader().await?, &head.entry);
         let mut is_affected = false;
@@ -156,7 +155,7 @@ impl ColdNode {
         if !is_affected {
             return Ok(());
         }
-        let dir = progress
+        let dir = self
             .draft_dir(2 * old.bytes)
             .await
             .map_err(ColdError::Node)?;

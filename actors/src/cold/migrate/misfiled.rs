@@ -15,8 +15,8 @@ use tokio::sync::Notify;
 
 use crate::cold::ColdNode;
 use crate::cold::error::ColdError;
+use crate::directory::HEALING_DRAFTS;
 use crate::limits::DOWNLOAD_ID_BYTES;
-use crate::opening::HEALING_DRAFTS;
 
 #[derive(Default)]
 pub(in crate::cold) struct Healing {

@@ -7,7 +7,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_runtime::{Gauges, Shared, seconds};
 use spandrel_storage::block::BlockInfo;
 
-use crate::index_lag::{IndexLag, Progress};
+use super::index_lag::{IndexLag, Progress};
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {

@@ -22,8 +22,8 @@ use spandrel_runtime::{Gauges, Shared};
 use crate::clock::ClockWatch;
 use crate::cold::ColdNode;
 use crate::counts::CountsNode;
-use crate::membership::Member;
-use crate::tenants::{Changes, Peers, disk_shortage};
+use crate::membership::{Changes, Member};
+use crate::tenants::{Peers, disk_shortage};
 
 pub(crate) struct AdminPort {
     pub(crate) shared: Arc<Shared>,
@@ -121,7 +121,7 @@ impl Admin for AdminPort {
                         )
                     },
                 ),
-                oldest_release: crate::identity::OLDEST_RELEASE.to_owned(),
+                oldest_release: crate::directory::identity::OLDEST_RELEASE.to_owned(),
                 bounds: shared.bounds.current(),
             }
         })

@@ -5,6 +5,8 @@
 //! Invariant: the copy exists only while the node is the only member, and has every change on which the node has acted.
 //! A copy that is outdated all the same is recognised by its start ids.
 
+pub(crate) mod identity;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,11 +17,12 @@ use spandrel_model::ids::NodeId;
 use spandrel_raft::{ClusterState, Settings, copy};
 use spandrel_storage::disk::Disk;
 
-use crate::identity::Identity;
-use crate::membership::settings_dir;
-use crate::node::{StartError, start_error};
+use crate::options::{StartError, settings_dir, start_error};
+use identity::Identity;
 
 const COPY: &str = "settings.copy";
+/// The directory in which blocks and archives are built again without misfiled fragments.
+pub(crate) const HEALING_DRAFTS: &str = "healing";
 
 const REMEDY_FOR_MEMBER: &str = "For a member of a cluster, run `spandrel node join ADDRESS` with an empty --data-dir, and then `spandrel node remove` for its old number; keep this directory until that has succeeded";
 const REMEDY_WITHOUT_COPY: &str = "For a single node, restore the whole directory from a backup, or run `spandrel node start --from-cold URL --take-over` with an empty --data-dir";

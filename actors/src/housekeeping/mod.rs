@@ -1,6 +1,12 @@
 //! The housekeeper. Once a second it checks memory pressure, disk space and the limits of tenants, prepares journal slices
 //! and trims the journal.
 
+mod backlogs;
+mod index_lag;
+mod pruning;
+mod shortages;
+pub(crate) mod sweeper;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,25 +21,18 @@ use spandrel_raft::ClusterState;
 use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Shortage, Site};
 use tokio::sync::watch;
 
-use crate::backlogs::Backlogs;
 use crate::limits::{
-    DISK_RESERVE_BYTES, DISK_RESERVE_PERCENT, FOLLOWER_RELIEF_PERCENT, HOUSEKEEPING_TICK_MS,
-    OVERLOADED_FILTER_BYTES, PRESSURE_EARLY_PERCENT, PRESSURE_RELEASE_PERCENT,
-    PRESSURE_TIGHTEN_PERCENT,
+    FOLLOWER_RELIEF_PERCENT, HOUSEKEEPING_TICK_MS, OVERLOADED_FILTER_BYTES, PRESSURE_EARLY_PERCENT,
+    PRESSURE_RELEASE_PERCENT, PRESSURE_TIGHTEN_PERCENT,
 };
 use crate::membership::under_replicated_shards;
-use crate::node::NodeOptions;
-use crate::shortages::{CreditNeed, journal_for_window, watch_block_filters};
+use crate::options::NodeOptions;
 use crate::tenants::{Shares, StorageLimits, Thinner, TokenExpiries};
+use backlogs::Backlogs;
+use shortages::{CreditNeed, journal_for_window, watch_block_filters};
 
 /// Rounds between two trims: a trim checks every slice.
 const TRIM_EVERY_ROUNDS: u64 = 5;
-
-/// The usual reserve of a disk of this size, in bytes.
-#[must_use]
-pub fn default_reserve_bytes(disk_bytes: u64) -> u64 {
-    (disk_bytes / 100 * DISK_RESERVE_PERCENT).max(DISK_RESERVE_BYTES)
-}
 
 pub(crate) struct Housekeeper;
 

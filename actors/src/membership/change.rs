@@ -1,19 +1,22 @@
 //! The one path on which settings change: compare-and-set, and the record of each change.
 
-use spandrel_model::error::PortError;
-use spandrel_model::ids::TenantId;
+use std::time::Duration;
+
+use spandrel_model::amount::{SECONDS_PER_DAY, format_period};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::settings::{Difference, Kind, Scope, StoredSettings, Update};
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, DeletedTenant};
 use spandrel_model::text_file::changed_lines;
 use spandrel_raft::limits::MAX_AUDIT_TEXT_BYTES;
 use spandrel_raft::state::tenancy::{Action, AuditNote, Change, ClusterSecret};
-use spandrel_raft::{Applied, Command, Conflict, ProposeError};
+use spandrel_raft::{Applied, ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::Env;
 use spandrel_runtime::history::SHORTENED;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
+use super::Member;
 use crate::limits::{COMMAND_UPDATE_BYTES, LIMITS_PER_COMMAND, UPDATE_OVERHEAD_BYTES};
-use crate::membership::Member;
 
 /// Proposes changes. Each method returns once this node has applied the change.
 #[derive(Clone)]
@@ -23,6 +26,13 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
+    pub(crate) fn new(env: &Env, member: &Member) -> Self {
+        Self {
+            env: env.clone(),
+            member: member.clone(),
+        }
+    }
+
     /// Replicates the update of a setting.
     pub(crate) async fn store(&self, author: &Author, update: Update) -> Result<(), PortError> {
         // The same rules keep their version.
@@ -75,6 +85,29 @@ impl Changes {
         self.propose(author, action, &difference).await
     }
 
+    /// Prepares the creation of a tenant whose name a deleted one may have had.
+    async fn free_name(&self, tenant: &TenantId) -> Result<(), PortError> {
+        let state = self.member.settings.linearizable().await;
+        let state = state.map_err(|error| unavailable(&error))?;
+        check_free(&state, tenant, self.env.now())?;
+        // A token that was created during the deletion must not open the new tenant.
+        self.remove_settings_of(tenant).await
+    }
+
+    /// Removes the settings that a deleted tenant still has.
+    pub(crate) async fn remove_settings_of(&self, tenant: &TenantId) -> Result<(), PortError> {
+        let state = self.member.settings.state();
+        if DeletedTenant::of(&*state, tenant).is_none() {
+            return Ok(());
+        }
+        for updates in DeletedTenant::removals(&*state, tenant)?.chunks(LIMITS_PER_COMMAND) {
+            let action = state.action(updates).map_err(|error| unavailable(&error))?;
+            self.propose(&Author::default(), action, &Difference::default())
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Replicates an action, and records it.
     pub(crate) async fn propose(
         &self,
@@ -118,8 +151,33 @@ impl Changes {
     }
 }
 
+/// Checks that the name of a deleted tenant can be used again.
+pub(crate) fn check_free(
+    state: &ClusterState,
+    tenant: &TenantId,
+    now: UnixNanos,
+) -> Result<(), PortError> {
+    let Some(deleted) = DeletedTenant::of(state, tenant).filter(|one| now < one.free_at) else {
+        return Ok(());
+    };
+    let unit = if deleted.free_at.leaps_from(now) {
+        SECONDS_PER_DAY
+    } else {
+        60
+    };
+    let units = deleted
+        .free_at
+        .since(now)
+        .div_ceil(unit * UnixNanos::PER_SECOND);
+    let message = format!(
+        "tenant `{tenant}` was deleted, and a new tenant could still see what remains of its traces: choose another name, or wait; its name is free again in {}",
+        format_period(Duration::from_secs(units * unit))
+    );
+    Err(PortError::new(ErrorClass::Invalid, "tenant_deleted", message).with_tenant(tenant))
+}
+
 /// Divides updates into groups that each fit a command.
-pub(super) fn command_groups(mut updates: &[Update]) -> impl Iterator<Item = &[Update]> {
+pub(crate) fn command_groups(mut updates: &[Update]) -> impl Iterator<Item = &[Update]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fitting = updates

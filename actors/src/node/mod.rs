@@ -1,6 +1,12 @@
 //! A node: opens its directory, recovers, starts its actors, and provides the ports.
 
-use std::path::PathBuf;
+mod admin;
+mod credit_account;
+mod metric_texts;
+mod opening;
+mod recovery;
+mod starting;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,88 +22,27 @@ use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::{Access, Tenants};
 use spandrel_pages::Pages;
 use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer, ServedTerms};
-use spandrel_raft::state::NodeAddresses;
-use spandrel_raft::{ClusterSeed, ClusterState, Settings};
+use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::budget::files::FileBudget;
 use spandrel_runtime::{ConnectionPlaces, Env, Shared, StartPhase, compile};
 use spandrel_shards::{Shards, replay};
 
-use crate::admin::AdminPort;
 use crate::clock::{ClockWatch, GuardedClock};
 use crate::cold::{ColdNode, ColdPort, Founding};
 use crate::counts::{Beginning, CountsNode};
-use crate::credit_account::CreditAccount;
+use crate::directory::identity::{Identity, RandomIds, StartIds};
 use crate::dry_run::{self, DryRunPort, DryRunServer};
-use crate::housekeeping::default_reserve_bytes;
-use crate::identity::{Identity, RandomIds, StartIds};
-use crate::membership::{Contact, JoinSecret, Member, NodeStart, await_same_protocol};
-use crate::opening::{guard_disk, open_storage};
-use crate::recovery::{Recovery, report_damage};
-use crate::starting::{Replayed, Stop, start_actors, start_controller};
-use crate::tenants::{AccessPort, Callers, Changes, Peers, TenantsPort};
+use crate::membership::{Changes, Contact, Member, await_same_protocol};
+use crate::options::{NodeOptions, StartError, start_error};
+use crate::tenants::{AccessPort, Callers, Peers, TenantsPort};
+use admin::AdminPort;
+use opening::{guard_disk, open_storage};
+use recovery::report_damage;
+use starting::{Replayed, Stop, start_actors, start_controller};
 
-/// Options of [`Node::start`].
-#[derive(Debug, Clone)]
-pub struct NodeOptions {
-    /// The directory with all data of the node.
-    pub data_dir: PathBuf,
-    /// Bytes of the credit pool for requests, entries and queries. Above the default, the caches grow with it, as
-    /// [`MemoryBudget`](spandrel_runtime::budget::memory::MemoryBudget) says.
-    pub credit_bytes: u64,
-    /// Bytes of the cache for decoded journal frames.
-    pub frame_cache_bytes: usize,
-    /// Memory for the filters that find attribute values in the journal.
-    pub filter_bytes: usize,
-    /// Bytes of the page caches of journal and blocks, each.
-    pub store_cache_bytes: usize,
-    /// Seconds for which the journal keeps the spans of dropped traces.
-    pub recovery_window_seconds: u64,
-    /// Size limit of the journal in bytes: beyond it, it keeps less than its recovery window.
-    pub journal_max_bytes: u64,
-    /// Free bytes of the disk below which spans are refused; `None` for the larger of 2 GiB and 5 % of the disk.
-    pub disk_reserve_bytes: Option<u64>,
-    /// Length of a time bucket in nanoseconds.
-    pub bucket_nanos: u64,
-    /// Whether requests without a tenant are refused.
-    pub require_tenant: bool,
-    /// How a node with a new directory starts.
-    pub start: NodeStart,
-    /// A secret that all nodes share. It serves as a join token that never expires, both to join and to let others join.
-    pub join_secret: Option<JoinSecret>,
-    /// The first settings of a new cluster; ignored by joining nodes and with a used directory.
-    pub seed: ClusterSeed,
-    /// A random number: the id of a new data directory.
-    pub new_disk_id: u64,
-    /// The node's addresses for other nodes and clients.
-    pub addresses: NodeAddresses,
-    /// The node's zone; may be empty.
-    pub zone: String,
-}
-
-impl NodeOptions {
-    /// The reserve in force on a disk of this size, in bytes.
-    pub(crate) fn reserve_bytes(&self, disk_bytes: u64) -> u64 {
-        self.disk_reserve_bytes
-            .unwrap_or(default_reserve_bytes(disk_bytes))
-    }
-}
-
-/// A node cannot start.
-#[derive(Debug, thiserror::Error)]
-#[error("{what}: {reason}")]
-pub struct StartError {
-    /// The step that failed.
-    pub what: &'static str,
-    /// The reason, for people.
-    pub reason: String,
-}
-
-pub(crate) fn start_error(what: &'static str) -> impl Fn(&dyn std::fmt::Display) -> StartError {
-    move |reason| StartError {
-        what,
-        reason: reason.to_string(),
-    }
-}
+pub use credit_account::CreditAccount;
+pub use metric_texts::{DECISION_DELAY, describe_metrics};
+pub use recovery::Recovery;
 
 /// A running node.
 pub struct Node {
@@ -389,10 +334,7 @@ impl Node {
     }
 
     fn changes(&self) -> Changes {
-        Changes {
-            env: self.shared.env.clone(),
-            member: self.member.clone(),
-        }
+        Changes::new(&self.shared.env, &self.member)
     }
 
     /// The replicated state as this node knows it.

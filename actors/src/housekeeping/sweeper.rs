@@ -12,11 +12,11 @@ use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::{Shared, Stage};
 use spandrel_runtime::{Site, limits::PAGE_MAX_AGE_MS};
 
+use super::Round;
+use super::pruning::Pruned;
 use crate::cold::ColdNode;
-use crate::housekeeping::Round;
 use crate::limits::SWEEP_MS;
 use crate::membership::Contact;
-use crate::pruning::Pruned;
 
 pub(crate) struct Sweeper {
     shared: Arc<Shared>,

@@ -16,11 +16,9 @@ use spandrel_storage::index::{IndexOptions, IndexStore};
 use spandrel_storage::journal::{Corruption, Journal, JournalOptions};
 use spandrel_storage::values::ValueIndex;
 
+use crate::directory::HEALING_DRAFTS;
 use crate::limits::{JOURNAL_SLICES, MOST_OPEN_SEGMENTS, OPEN_SEGMENT_BYTES};
-use crate::node::{NodeOptions, StartError, start_error};
-
-/// The directory in which blocks and archives are built again without misfiled fragments.
-pub(crate) const HEALING_DRAFTS: &str = "healing";
+use crate::options::{NodeOptions, StartError, start_error};
 
 /// Wraps the disk, so that failed writes are counted, and a failed sync stops the process and is known to the next start.
 pub(crate) async fn guard_disk(options: &NodeOptions, env: Env) -> Result<Env, StartError> {

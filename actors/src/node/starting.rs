@@ -10,18 +10,19 @@ use spandrel_query::ServedTerms;
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
+use super::Node;
+use super::recovery::Recovery;
 use crate::clock::ClockWatch;
 use crate::cold::{ColdNode, ColdServer};
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerArguments};
 use crate::counts::{Beginning, CountsNode};
 use crate::erasure::Eraser;
+use crate::housekeeping::sweeper::Sweeper;
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::linker;
-use crate::membership::Member;
-use crate::node::{Node, NodeOptions};
-use crate::recovery::Recovery;
-use crate::sweeper::Sweeper;
-use crate::tenants::{Callers, Changes, Peers, Shares, StorageLimits, TenantsServer, Thinner};
+use crate::membership::{Changes, Member};
+use crate::options::NodeOptions;
+use crate::tenants::{Callers, Peers, Shares, StorageLimits, TenantsServer, Thinner};
 
 /// Supervises the actors of a node. A failed actor stops the process, and the next start rebuilds it from durable data.
 struct Supervisor {
@@ -74,7 +75,7 @@ pub(crate) async fn start_controller(
     let supervisor = Supervisor { env: env.clone() };
     let (supervisor, _) = Actor::spawn(None, supervisor, ()).await?;
     let cell = supervisor.get_cell();
-    Actor::spawn_linked(None, Controller, member.controller(env), cell).await?;
+    Actor::spawn_linked(None, Controller, ControllerArguments::of(member, env), cell).await?;
     Ok(supervisor)
 }
 
@@ -133,10 +134,7 @@ pub(crate) async fn start_actors(
     let storage = StorageLimits {
         shared: Arc::clone(&shared),
         peers: peers.clone(),
-        changes: Changes {
-            env: shared.env.clone(),
-            member: member.clone(),
-        },
+        changes: Changes::new(&shared.env, &member),
         last: Mutex::default(),
     };
     let thinner = Thinner::new(Arc::clone(&shared), Arc::clone(&options), peers.clone());
@@ -169,10 +167,7 @@ pub(crate) async fn start_actors(
     )
     .await;
     member.serve(&shared, ColdServer(Arc::downgrade(&cold)));
-    let changes = Changes {
-        env: shared.env.clone(),
-        member: member.clone(),
-    };
+    let changes = Changes::new(&shared.env, &member);
     shared.spawn_job("link secret", changes.clone().settle_link_secret());
     let eraser = Eraser {
         shared: Arc::clone(&shared),
@@ -180,7 +175,6 @@ pub(crate) async fn start_actors(
         pages: pages.clone(),
         cold: Arc::clone(&cold),
         counts: Arc::clone(&counts),
-        options: Arc::clone(&options),
     };
     shared.spawn_job("erasure", eraser.run());
     let sweeper = Sweeper::new(
