@@ -276,7 +276,7 @@ async fn check_once(
             describe(&observed)
         )
     };
-    let is_held = world.exemptions().is_held(&before.tenant, before.trace_id);
+    let is_held = world.exemptions().is_held(&world.plan, &after);
     let is_whole = is_held && (observed.complete || !may_have_gaps(world, phase));
     let needed = p1_durable::Needed {
         all: is_whole,

@@ -100,7 +100,7 @@ async fn judge(
 ) -> Result<Judged, Violation> {
     let (trace, id) = (world.traces()[member.number].clone(), member.trace_id);
     let has_gaps = may_have_gaps(world, Phase::Settled);
-    let is_held = world.exemptions().is_held(&trace.tenant, id)
+    let is_held = world.exemptions().is_held(&world.plan, &trace)
         && world.now() < super::retained_until(&world.plan, &trace);
     let fate = match observe(world, query, &trace.tenant, id).await {
         Ok(observed) if observed.is_linked() => {

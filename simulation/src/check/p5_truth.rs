@@ -135,7 +135,7 @@ impl TrueTrace {
         let keep = observed.decision.as_ref().filter(|_| is_kept);
         let since = keep.map_or(UnixNanos(0), |keep| keep.decided_at.minus(window));
         let mut spans = BTreeSet::from_iter(observed.spans.iter().map(|span| span.fingerprint));
-        if world.exemptions().is_held(&record.tenant, record.trace_id) {
+        if world.exemptions().is_held(&world.plan, record) {
             spans.extend(record.acked_after(since));
         }
         let first = record.first_sent_at.unwrap_or_default();
