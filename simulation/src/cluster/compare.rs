@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::Query;
-use spandrel_model::search::SPANS_ARE_UNCONFIRMED;
 use spandrel_model::verdict::Verdict;
 
 use super::fleet::Fleet;
-use crate::check::{ReplicaDecision, Violation, describe, observe, replicas_agree, violation};
-use crate::model::Fingerprint;
+use crate::check::{
+    ReplicaDecision, Violation, describe, journal_has_spans, observe, replicas_agree, violation,
+};
+use crate::model::{Fingerprint, TraceRecord};
 
 /// Compares the decisions that the in-sync nodes of each shard hold.
 pub(super) async fn compare_replicas(fleet: &Fleet) -> Result<(), Violation> {
@@ -56,9 +56,10 @@ pub(super) async fn copies_stay(fleet: &Fleet) -> Result<(), Violation> {
         for (node, query) in fleet.alone() {
             let seen = observe(&fleet.world, &query, &trace.tenant, trace.trace_id).await;
             // The last records of a former replica are never confirmed to it. They count as no copy.
-            let is_unconfirmed =
-                |error: &PortError| error.to_string().ends_with(SPANS_ARE_UNCONFIRMED);
-            if has_left(node) && seen.as_ref().is_err_and(is_unconfirmed) {
+            let is_refused = seen
+                .as_ref()
+                .is_err_and(|error| error.code == "holders_unreachable");
+            if is_refused && has_left(node) && is_in_journal(fleet, node, trace)? {
                 continue;
             }
             let seen = seen.map_err(|error| violation("answer", error.to_string()))?;
@@ -81,6 +82,20 @@ pub(super) async fn copies_stay(fleet: &Fleet) -> Result<(), Violation> {
         }
     }
     Ok(())
+}
+
+fn is_in_journal(fleet: &Fleet, node: NodeId, trace: &TraceRecord) -> Result<bool, Violation> {
+    let place = fleet
+        .places()
+        .iter()
+        .position(|here| here.node == Some(node));
+    place.map_or(Ok(false), |place| {
+        journal_has_spans(
+            &fleet.world,
+            &fleet.disks[place],
+            (&trace.tenant, trace.trace_id),
+        )
+    })
 }
 
 async fn ask(
