@@ -5,7 +5,8 @@ use std::sync::Arc;
 use spandrel_storage::disk::Disk;
 
 use crate::check::{
-    LinkedKeeps, Violation, has_very_late_spans, verdicts_follow_from_their_records, violation,
+    LinkedKeeps, Violation, continued_keeps_have_their_probability, has_very_late_spans,
+    note_keeps, verdicts_follow_from_their_records, violation,
 };
 use crate::cluster::{self, ClusterPlan};
 use crate::cold::age_alone;
@@ -119,7 +120,12 @@ fn run_processes(world: &Arc<World>) {
     let mut number = 0;
     let mut next = |purpose| {
         number += 1;
-        run_process(world, number - 1, purpose)
+        let end = run_process(world, number - 1, purpose);
+        if let Err(found) = note_keeps(world, &world.disk) {
+            world.violate(found);
+            return End::Violated;
+        }
+        end
     };
     for process in world.plan.processes.iter().take(MAX_PROCESSES) {
         let mut process = *process;
@@ -165,5 +171,10 @@ fn run_processes(world: &Arc<World>) {
     }
     if age_alone(world, &mut next).is_some() && has_very_late_spans(world) {
         next(Purpose::VeryLate);
+    }
+    if world.violation().is_none()
+        && let Err(found) = continued_keeps_have_their_probability(world)
+    {
+        world.violate(found);
     }
 }

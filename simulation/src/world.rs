@@ -12,7 +12,7 @@ use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
 use tokio::sync::Notify;
 
-use crate::check::{Exemptions, LinkedKeeps, Violation};
+use crate::check::{Exemptions, Keeps, LinkedKeeps, Violation};
 use crate::clock::SimulatedClock;
 use crate::cold::SimulatedStore;
 use crate::counters::Counters;
@@ -55,6 +55,7 @@ pub(crate) struct World {
     linking: Mutex<Linking>,
     traces: Mutex<Vec<TraceRecord>>,
     history: Mutex<History>,
+    keeps: Mutex<Keeps>,
     queues: Mutex<Vec<VecDeque<Request>>>,
     clients: Mutex<ChaCha8Rng>,
     rudeness: Mutex<ChaCha8Rng>,
@@ -89,6 +90,7 @@ impl World {
             tenants: workload.tenants,
             flows: workload.flows,
             linking: Mutex::default(),
+            keeps: Mutex::default(),
             traces: Mutex::new(workload.traces),
             history: Mutex::new(workload.history),
             queues: Mutex::new(workload.queues),
@@ -132,6 +134,10 @@ impl World {
 
     pub(crate) fn linking(&self) -> MutexGuard<'_, Linking> {
         self.linking.lock()
+    }
+
+    pub(crate) fn keeps(&self) -> MutexGuard<'_, Keeps> {
+        self.keeps.lock()
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {

@@ -73,6 +73,7 @@ fn check(sets: &BTreeMap<u32, PolicySet>, record: &VerdictRecord) -> Result<(), 
     }
     let again = set.recompute(&record.facts(), &record.limiters);
     // These keeps replace a drop. The start in the first one is that of the stored trace, and not an input.
+    // So is its probability, which `p2_continued` checks.
     match (record.verdict, record.policy, record.probability) {
         (Verdict::Keep, CONTINUED_POLICY, _) if record.trigger == Trigger::LateSpan => {
             return Ok(());

@@ -17,7 +17,9 @@ use super::machine::{Machine, Presence, Process, Ticked};
 use super::network::Network;
 use super::plan::Planned;
 use super::streams::host;
-use crate::check::{Violation, gone_from, has_very_late_spans, retained_until, violation};
+use crate::check::{
+    Violation, gone_from, has_very_late_spans, note_keeps, retained_until, violation,
+};
 use crate::faults::FaultKind;
 use crate::limits::LINKER_REST_MS;
 use crate::model::TraceRecord;
@@ -121,6 +123,13 @@ impl Driver {
     pub(super) fn record(&self, kept: Result<(), Violation>) {
         if let Err(found) = kept {
             self.fleet.world.violate(found);
+        }
+    }
+
+    /// Notes the keeps in all journals, before these forget them.
+    pub(super) fn note_keeps(&self) {
+        for disk in &self.fleet.disks {
+            self.record(note_keeps(&self.fleet.world, disk));
         }
     }
 
@@ -237,6 +246,7 @@ impl Driver {
     /// Empties the directory: its node is gone for good.
     pub(super) fn wipe(&mut self, place: usize) {
         self.fleet.note(place, "its directory is emptied");
+        self.note_keeps();
         self.fleet.disks[place].restore(&DiskImage::default());
         let node = {
             let mut places = self.fleet.places();
@@ -384,6 +394,7 @@ impl Driver {
 
     fn rest(&mut self) -> Result<(), Broken> {
         self.end_faults();
+        self.note_keeps();
         self.fleet.set_stage(Stage::Settling);
         let until = self.now_ms() + REST_MS;
         while let Some(busy_reason) = self.busy_reason() {
@@ -436,6 +447,7 @@ impl Driver {
                     .note("not everything has a holder any more");
             }
         }
+        self.note_keeps();
         self.fleet.world.falsify();
         let here = self.here();
         for place in &here {

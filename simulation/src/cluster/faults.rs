@@ -280,6 +280,7 @@ impl Driver {
                 });
                 let Some(image) = image else { return };
                 self.end(place, self.now_ms() + RESTART_MS);
+                self.note_keeps();
                 fleet.disks[place].restore(&image);
                 fleet.places()[place].is_image = true;
             }

@@ -28,7 +28,7 @@ pub use self::cut::Cut;
 use self::driver::Driver;
 use self::fleet::Fleet;
 pub use self::plan::ClusterPlan;
-use crate::check::verdicts_follow_from_their_records;
+use crate::check::{continued_keeps_have_their_probability, verdicts_follow_from_their_records};
 use crate::panics;
 use crate::process::data_dir;
 use crate::random::{Stream, stream};
@@ -51,12 +51,14 @@ pub(crate) fn run(world: &Arc<World>, plan: ClusterPlan) {
     if world.violation().is_some() {
         return;
     }
+    driver.note_keeps();
     let journals = fleet.disks.iter().map(|disk| {
         let journal = data_dir().join("journal");
         verdicts_follow_from_their_records(world, disk, &journal)
     });
     let recomputed = journals.collect::<Result<(), _>>();
-    if let Err(found) = kept.and(recomputed) {
+    let continued = continued_keeps_have_their_probability(world);
+    if let Err(found) = kept.and(recomputed).and(continued) {
         world.violate(found);
     }
 }
