@@ -23,10 +23,11 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::sync::Notify;
 
 use crate::check::{
-    HostedQuery, Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
-    credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
+    HostedQuery, LateStep, Phase, Violation, await_catalogue, check_all, check_trace,
+    counts_are_true, credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
     expired_traces_are_gone, halts_after_failed_sync, is_pressed, linked_keeps_follow_seeds,
-    retained_until, search_is_exact, series_are_plausible, very_late_spans_are_kept, violation,
+    note_keeps, retained_until, search_is_exact, series_are_plausible, very_late_fault,
+    very_late_spans_are_kept, violation,
 };
 use crate::client::Client;
 use crate::clock::OffsetClock;
@@ -43,6 +44,8 @@ use crate::world::World;
 
 /// Milliseconds between two checks of a trace while spans arrive.
 const SAMPLE_MS: u64 = 700;
+/// The power fails within so many operations of the disk after very late spans are sent.
+const LATE_POWER_OPERATIONS: u64 = 40;
 
 /// The purpose of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -445,13 +448,24 @@ async fn run_node(
         }
         Purpose::Leaping(leap) => leap.strike(&world, &node, &clock).await?,
         Purpose::Aged => check_aged(&world, &node).await?,
-        Purpose::VeryLate => {
-            very_late_spans_are_kept(
-                Client::of(&world, &node, world.shared_tally()),
-                node.admin(),
-            )
-            .await?
+        Purpose::VeryLate => very_late(&world, &node, &disk).await?,
+    }
+    Ok(())
+}
+
+/// Takes the steps that no earlier process has ended.
+async fn very_late(world: &Arc<World>, node: &Node, disk: &ProcessDisk) -> Result<(), Violation> {
+    let client = Client::of(world, node, world.shared_tally());
+    let done = world.workflows().done;
+    for step in LateStep::ALL.into_iter().filter(|step| Some(*step) > done) {
+        if step == LateStep::End
+            && done.is_none()
+            && let Some(mut random) = very_late_fault(world)
+        {
+            disk.fail_power_after(random.random_range(1..LATE_POWER_OPERATIONS));
         }
+        very_late_spans_are_kept(&client, &*node.admin(), step).await?;
+        note_keeps(world, &world.disk)?;
     }
     Ok(())
 }

@@ -33,6 +33,7 @@ pub(crate) enum Stream {
     Erasure = 33,
     Strain = 34,
     Rudeness = 35,
+    VeryLateFault = 36,
 }
 
 /// The generator of a stream.

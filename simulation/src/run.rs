@@ -169,7 +169,10 @@ fn run_processes(world: &Arc<World>) {
     if let Err(found) = verdicts_follow_from_their_records(world, &world.disk, &journal) {
         return world.violate(found);
     }
-    if age_alone(world, &mut next).is_some() && has_very_late_spans(world) {
+    if age_alone(world, &mut next).is_some()
+        && has_very_late_spans(world)
+        && next(Purpose::VeryLate) == End::PowerLoss
+    {
         next(Purpose::VeryLate);
     }
     if world.violation().is_none()

@@ -12,7 +12,7 @@ use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
 use tokio::sync::Notify;
 
-use crate::check::{Exemptions, Keeps, LinkedKeeps, Violation};
+use crate::check::{Exemptions, Keeps, LinkedKeeps, Violation, Workflows};
 use crate::clock::SimulatedClock;
 use crate::cold::SimulatedStore;
 use crate::counters::Counters;
@@ -56,6 +56,7 @@ pub(crate) struct World {
     traces: Mutex<Vec<TraceRecord>>,
     history: Mutex<History>,
     keeps: Mutex<Keeps>,
+    workflows: Mutex<Workflows>,
     queues: Mutex<Vec<VecDeque<Request>>>,
     clients: Mutex<ChaCha8Rng>,
     rudeness: Mutex<ChaCha8Rng>,
@@ -91,6 +92,7 @@ impl World {
             flows: workload.flows,
             linking: Mutex::default(),
             keeps: Mutex::default(),
+            workflows: Mutex::default(),
             traces: Mutex::new(workload.traces),
             history: Mutex::new(workload.history),
             queues: Mutex::new(workload.queues),
@@ -138,6 +140,10 @@ impl World {
 
     pub(crate) fn keeps(&self) -> MutexGuard<'_, Keeps> {
         self.keeps.lock()
+    }
+
+    pub(crate) fn workflows(&self) -> MutexGuard<'_, Workflows> {
+        self.workflows.lock()
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {

@@ -53,7 +53,9 @@ pub(crate) use halt::halts_after_failed_sync;
 pub(crate) use journals::journal_has_spans;
 pub(crate) use one_owner::Owners;
 pub(crate) use outages::{last_node_is_spare, other_zones_serve};
-pub(crate) use p1_very_late::{has_very_late_spans, very_late_spans_are_kept};
+pub(crate) use p1_very_late::{
+    LateStep, Workflows, has_very_late_spans, very_late_fault, very_late_spans_are_kept,
+};
 pub(crate) use p2_continued::{Keeps, continued_keeps_have_their_probability, note_keeps};
 pub(crate) use p2_recomputed::verdicts_follow_from_their_records;
 pub(crate) use p5_search::{await_catalogue, search_is_exact};

@@ -54,39 +54,50 @@ pub(crate) async fn search_is_exact(
     tenants_are_apart(world, query).await?;
     for tenant in &world.tenants {
         let truth = Truth::of(world, query, tenant).await?;
-        let count =
-            |trace: &TrueTrace| usize::from(trace.state == TraceState::Kept) * trace.spans.len();
-        let expected =
-            BTreeMap::from_iter(truth.traces.iter().map(|(id, trace)| (*id, count(trace))));
-        series_are_exact(world, query, tenant, (&expected, false)).await?;
-        let linked = truth.traces.iter().filter(|(_, trace)| trace.is_linked);
-        let weightless = BTreeMap::from_iter(linked.map(|(id, _)| (*id, 0)));
-        if !weightless.is_empty() {
-            series_are_exact(world, query, tenant, (&weightless, true)).await?;
-        }
-        for question in questions(&truth) {
-            let Some(found) = search(world, query, tenant, &question).await? else {
-                continue;
-            };
-            compare(world, &truth, &question, &found).map_err(|problem| {
-                violation(
-                    "P5",
-                    format!("search for {question:?} of tenant {tenant}: {problem}"),
-                )
-            })?;
-            let is_certain = truth.ignored.is_empty() && found.missing.is_empty();
-            if is_certain
-                && !matches!(
-                    question,
-                    (Wanted::WithDropped, _) | (_, SearchOrder::Slowest)
-                )
-            {
-                survey_agrees(world, query, (tenant, &question), found.traces.len()).await?;
-            }
-        }
+        answers_are_exact(world, query, &truth, questions(&truth)).await?;
         lists_are_whole(world, query, &truth).await?;
     }
     world.note("searched");
+    Ok(())
+}
+
+/// Checks the series of the traces in `truth`, and the search and the survey of each question.
+pub(super) async fn answers_are_exact(
+    world: &World,
+    query: &Arc<dyn Query>,
+    truth: &Truth,
+    questions: impl IntoIterator<Item = Question>,
+) -> Result<(), Violation> {
+    let tenant = &truth.tenant;
+    let count =
+        |trace: &TrueTrace| usize::from(trace.state == TraceState::Kept) * trace.spans.len();
+    let expected = BTreeMap::from_iter(truth.traces.iter().map(|(id, trace)| (*id, count(trace))));
+    series_are_exact(world, query, tenant, (&expected, false)).await?;
+    let linked = truth.traces.iter().filter(|(_, trace)| trace.is_linked);
+    let weightless = BTreeMap::from_iter(linked.map(|(id, _)| (*id, 0)));
+    if !weightless.is_empty() {
+        series_are_exact(world, query, tenant, (&weightless, true)).await?;
+    }
+    for question in questions {
+        let Some(found) = search(world, query, tenant, &question).await? else {
+            continue;
+        };
+        compare(world, truth, &question, &found).map_err(|problem| {
+            violation(
+                "P5",
+                format!("search for {question:?} of tenant {tenant}: {problem}"),
+            )
+        })?;
+        let is_certain = truth.ignored.is_empty() && found.missing.is_empty();
+        if is_certain
+            && !matches!(
+                question,
+                (Wanted::WithDropped, _) | (_, SearchOrder::Slowest)
+            )
+        {
+            survey_agrees(world, query, (tenant, &question), found.traces.len()).await?;
+        }
+    }
     Ok(())
 }
 
@@ -197,6 +208,10 @@ fn filter(wanted: &Wanted) -> Result<SearchFilter, Violation> {
             "{{ trace:duration >= {start}ns && trace:duration < {end}ns }}"
         )),
         Wanted::SpansAtMost(most) => parsed(format!("{{}} | count() <= {most}")),
+        Wanted::Operations(names) => {
+            let spansets = names.iter().map(|name| format!("{{ name = {name:?} }}"));
+            parsed(Vec::from_iter(spansets).join(" && "))
+        }
         Wanted::BothServices([a, b]) => parsed(format!(
             "{{ resource.service.name = {a:?} }} && {{ resource.service.name = {b:?} }}"
         )),

@@ -53,6 +53,8 @@ pub(super) enum Wanted {
     DurationNanos(Range<u64>),
     SpansAtMost(usize),
     BothServices([&'static str; 2]),
+    /// A span of each of these names.
+    Operations(&'static [&'static str]),
 }
 
 impl Wanted {
@@ -71,6 +73,9 @@ impl Wanted {
             Self::DurationNanos(range) => range.contains(&trace.nanos()),
             Self::SpansAtMost(most) => trace.spans.len() <= *most,
             Self::BothServices(services) => services.iter().all(has),
+            Self::Operations(names) => names
+                .iter()
+                .all(|name| trace.spans.iter().any(|span| span.operation == *name)),
         }
     }
 
@@ -78,7 +83,11 @@ impl Wanted {
     pub(super) fn needs_whole_trace(&self) -> bool {
         matches!(
             self,
-            Self::Starts(_) | Self::DurationNanos(_) | Self::SpansAtMost(_) | Self::BothServices(_)
+            Self::Starts(_)
+                | Self::DurationNanos(_)
+                | Self::SpansAtMost(_)
+                | Self::BothServices(_)
+                | Self::Operations(_)
         )
     }
 }

@@ -463,7 +463,7 @@ impl Driver {
         self.leap()?;
         let world = Arc::clone(&self.fleet.world);
         if let Some(place) = here.last().filter(|_| has_very_late_spans(&world)) {
-            self.stage(*place, Stage::VeryLate(*place))?;
+            self.send_very_late_spans(*place)?;
         }
         if !world.plan.outlives_retention() {
             return self.erase();
@@ -517,6 +517,10 @@ impl Driver {
     /// Lets the node at a place run its checks to the end.
     pub(super) fn stage(&mut self, place: usize, stage: Stage) -> Result<(), Broken> {
         self.fleet.set_stage(stage);
+        self.await_stage(place, stage)
+    }
+
+    pub(super) fn await_stage(&mut self, place: usize, stage: Stage) -> Result<(), Broken> {
         let until = self.now_ms() + CHECK_MS;
         while !self.fleet.take_checked(place) {
             if self.now_ms() > until {

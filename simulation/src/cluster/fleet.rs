@@ -19,7 +19,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::compare::Copies;
 use super::plan::ClusterPlan;
 use crate::check::HostedQuery;
-use crate::check::{Owners, Violation, everything_sent_is_counted, violation};
+use crate::check::{LateStep, Owners, Violation, everything_sent_is_counted, violation};
 use crate::clock::OffsetClock;
 use crate::cold::ProcessStore;
 use crate::counters::Counters;
@@ -51,7 +51,7 @@ pub(super) enum Stage {
     /// The node at this place fetches every trace.
     Fetching(usize),
     /// The node at this place gets spans of traces that the journals have forgotten.
-    VeryLate(usize),
+    VeryLate(usize, LateStep),
     /// The node at this place gets traces with a secret.
     Leaking(usize),
     /// The node at this place is told to erase them.

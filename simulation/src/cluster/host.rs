@@ -154,10 +154,10 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
-                Stage::VeryLate(turn) if turn == place => {
+                Stage::VeryLate(turn, step) if turn == place => {
                     let tally = Arc::clone(&fleet.places()[place].now.tally);
-                    very_late_spans_are_kept(Client::of(&fleet.world, &node, tally), node.admin())
-                        .await?;
+                    let client = Client::of(&fleet.world, &node, tally);
+                    very_late_spans_are_kept(&client, &*node.admin(), step).await?;
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
@@ -197,7 +197,7 @@ async fn serve(
                 | Stage::Counting(_)
                 | Stage::CountingCopies(_)
                 | Stage::Fetching(_)
-                | Stage::VeryLate(_)
+                | Stage::VeryLate(..)
                 | Stage::Leaking(_)
                 | Stage::Erasing(_)
                 | Stage::Erased(_)

@@ -19,6 +19,7 @@ mod outages;
 mod plan;
 mod streams;
 mod uneven_disks;
+mod very_late;
 
 use std::sync::Arc;
 
