@@ -21,10 +21,7 @@ mod p2_continued;
 mod p2_one_decision;
 mod p2_recomputed;
 mod p3_apart;
-mod p5_names;
-mod p5_search;
-mod p5_series;
-mod p5_truth;
+mod p5;
 mod p6_visible;
 mod p7_retention;
 mod waits;
@@ -58,8 +55,8 @@ pub(crate) use p1_very_late::{
 };
 pub(crate) use p2_continued::{Keeps, continued_keeps_have_their_probability, note_keeps};
 pub(crate) use p2_recomputed::verdicts_follow_from_their_records;
-pub(crate) use p5_search::{await_catalogue, search_is_exact};
-pub(crate) use p5_series::series_are_plausible;
+pub(crate) use p5::search::{await_catalogue, search_is_exact};
+pub(crate) use p5::series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
 pub(crate) use p7_retention::{
     expired_traces_are_gone, expiry_is_paused, gone_from, nothing_expired_by_the_leap,

@@ -15,8 +15,8 @@ use spandrel_model::ports::Admin;
 use spandrel_model::search::{SearchOrder, TraceState};
 use spandrel_model::verdict::CONTINUED;
 
-use super::p5_search::{answers_are_exact, await_catalogue};
-use super::p5_truth::{TrueTrace, Truth, Wanted};
+use super::p5::search::{answers_are_exact, await_catalogue};
+use super::p5::truth::{TrueTrace, Truth, Wanted};
 use super::{Observation, Violation, describe, observe, violation};
 use crate::client::Client;
 use crate::history::SpanFacts;

@@ -8,8 +8,8 @@ use spandrel_model::ports::Query;
 use spandrel_model::query::Value;
 use spandrel_model::search::{NamesKind, NamesRequest};
 
-use super::p5_search::end_of_time;
-use super::p5_series::count_by;
+use super::p5::search::end_of_time;
+use super::p5::series::count_by;
 use super::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
 use crate::limits::LISTED_NAMES;
 use crate::model::OWNER;

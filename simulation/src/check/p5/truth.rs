@@ -11,7 +11,7 @@ use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::search::TraceState;
 
-use super::{
+use crate::check::{
     Observation, Phase, Violation, may_be_unreachable, may_have_gaps, observe, retained_until,
     violation,
 };
@@ -21,25 +21,25 @@ use crate::model::TraceRecord;
 use crate::world::World;
 
 /// The traces of a tenant.
-pub(super) struct Truth {
-    pub(super) tenant: TenantId,
+pub(in crate::check) struct Truth {
+    pub(in crate::check) tenant: TenantId,
     /// All that are not ignored, also those without a stored span.
-    pub(super) traces: BTreeMap<TraceId, TrueTrace>,
+    pub(in crate::check) traces: BTreeMap<TraceId, TrueTrace>,
     /// Their retention has passed, or faults hide their verdict.
-    pub(super) ignored: BTreeSet<TraceId>,
+    pub(in crate::check) ignored: BTreeSet<TraceId>,
 }
 
-pub(super) struct TrueTrace {
-    pub(super) spans: Vec<SpanFacts>,
-    pub(super) state: TraceState,
-    pub(super) is_linked: bool,
+pub(in crate::check) struct TrueTrace {
+    pub(in crate::check) spans: Vec<SpanFacts>,
+    pub(in crate::check) state: TraceState,
+    pub(in crate::check) is_linked: bool,
     /// No span has arrived before this time, by the clock of any node.
-    pub(super) arrived_from: UnixNanos,
+    pub(in crate::check) arrived_from: UnixNanos,
 }
 
 /// The condition of a search.
 #[derive(Debug, Clone)]
-pub(super) enum Wanted {
+pub(in crate::check) enum Wanted {
     Everything,
     /// Dropped traces too.
     WithDropped,
@@ -58,7 +58,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
-    pub(super) fn is_met_by(&self, trace: &TrueTrace) -> bool {
+    pub(in crate::check) fn is_met_by(&self, trace: &TrueTrace) -> bool {
         let has = |service: &&str| trace.spans.iter().any(|span| span.service == *service);
         match self {
             Self::WithDropped => !trace.spans.is_empty(),
@@ -80,7 +80,7 @@ impl Wanted {
     }
 
     /// Whether the parts of a trace may give another answer than the whole.
-    pub(super) fn needs_whole_trace(&self) -> bool {
+    pub(in crate::check) fn needs_whole_trace(&self) -> bool {
         matches!(
             self,
             Self::Starts(_)
@@ -93,7 +93,7 @@ impl Wanted {
 }
 
 impl Truth {
-    pub(super) async fn of(
+    pub(in crate::check) async fn of(
         world: &World,
         query: &Arc<dyn Query>,
         tenant: &TenantId,
@@ -130,7 +130,7 @@ impl Truth {
         })
     }
 
-    pub(super) fn kept(&self) -> impl Iterator<Item = &TrueTrace> {
+    pub(in crate::check) fn kept(&self) -> impl Iterator<Item = &TrueTrace> {
         self.traces
             .values()
             .filter(|trace| trace.state == TraceState::Kept)
@@ -166,7 +166,7 @@ impl TrueTrace {
         }
     }
 
-    pub(super) fn start(&self) -> u64 {
+    pub(in crate::check) fn start(&self) -> u64 {
         self.spans
             .iter()
             .map(|span| span.start.0)
@@ -174,14 +174,14 @@ impl TrueTrace {
             .unwrap_or(0)
     }
 
-    pub(super) fn nanos(&self) -> u64 {
+    pub(in crate::check) fn nanos(&self) -> u64 {
         let ends = self.spans.iter().map(|span| span.start.0 + span.nanos);
         ends.max().unwrap_or(0) - self.start()
     }
 }
 
 /// Traces whose retention has passed: they may be gone, some of their fragments before others.
-pub(super) fn expired(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
+pub(in crate::check) fn expired(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
     let (now, traces) = (world.now(), world.traces());
     let expired = traces
         .iter()

@@ -10,15 +10,15 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_model::ports::Query;
 use spandrel_model::search::{NamesKind, NamesRequest};
 
-use super::p5_search::end_of_time;
-use super::p5_truth::Truth;
-use super::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
+use super::search::end_of_time;
+use super::truth::Truth;
+use crate::check::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
 use crate::history::SpanFacts;
 use crate::limits::LISTED_NAMES;
 use crate::workload::SERVICES;
 use crate::world::World;
 
-pub(super) async fn lists_are_whole(
+pub(in crate::check) async fn lists_are_whole(
     world: &World,
     query: &Arc<dyn Query>,
     truth: &Truth,

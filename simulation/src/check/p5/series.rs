@@ -2,7 +2,7 @@
 //! report as missing. The spans are counted by trace, on columns and on whole traces. Linked traces have the weight 0.
 //!
 //! Not verified: other weights, steps, and the spans of open traces beyond their upper bound. The expected counts are those
-//! of `p5_truth`.
+//! of `truth`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::series::{ScanOptions, SeriesRequest, Steps};
 use spandrel_model::traceql;
 
-use super::{
+use crate::check::{
     Observation, Phase, Violation, may_be_unreachable, may_have_gaps, retained_until, violation,
 };
 use crate::limits::{LATE_MS, LATE_TRIES, SEARCH_TIMEOUT_MS, SERIES_SAMPLE_SHARE};
@@ -25,9 +25,9 @@ use crate::world::{Scene, World};
 const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
 
 /// The spans with each value of a label, such as the id of their trace as text.
-pub(super) struct Counts {
+pub(in crate::check) struct Counts {
     what: String,
-    pub(super) spans: BTreeMap<Value, f64>,
+    pub(in crate::check) spans: BTreeMap<Value, f64>,
     missing: Vec<MissingPart>,
 }
 
@@ -67,7 +67,7 @@ async fn count(
 }
 
 /// The answer to a query for counts by one label.
-pub(super) async fn count_by(
+pub(in crate::check) async fn count_by(
     world: &World,
     query: &Arc<dyn Query>,
     (tenant, text): (&TenantId, &str),
@@ -131,7 +131,7 @@ fn number(count: usize) -> f64 {
 }
 
 /// Compares the counts with the `expected` ones, 0 for a trace that is not kept, when all traces are decided.
-pub(super) async fn series_are_exact(
+pub(in crate::check) async fn series_are_exact(
     world: &World,
     query: &Arc<dyn Query>,
     tenant: &TenantId,

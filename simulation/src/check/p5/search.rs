@@ -22,11 +22,11 @@ use spandrel_model::search::{
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::traceql;
 
-use super::p3_apart::tenants_are_apart;
-use super::p5_names::lists_are_whole;
-use super::p5_series::series_are_exact;
-use super::p5_truth::{TrueTrace, Truth, Wanted, expired};
-use super::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
+use crate::check::p3_apart::tenants_are_apart;
+use super::names::lists_are_whole;
+use super::series::series_are_exact;
+use super::truth::{TrueTrace, Truth, Wanted, expired};
+use crate::check::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
 use crate::limits::{MAX_SEARCH_PAGES, NARROW_PAGE, SEARCH_PAGE, SEARCH_TIMEOUT_MS, WIDE_PAGE};
 use crate::model::{NOTE, note};
 use crate::workload::SERVICES;
@@ -62,7 +62,7 @@ pub(crate) async fn search_is_exact(
 }
 
 /// Checks the series of the traces in `truth`, and the search and the survey of each question.
-pub(super) async fn answers_are_exact(
+pub(in crate::check) async fn answers_are_exact(
     world: &World,
     query: &Arc<dyn Query>,
     truth: &Truth,
@@ -187,7 +187,7 @@ fn spare(parts: &[MissingPart], shard: ShardId) -> bool {
 }
 
 /// A time after the start of every span.
-pub(super) fn end_of_time(world: &World) -> UnixNanos {
+pub(in crate::check) fn end_of_time(world: &World) -> UnixNanos {
     world.now().plus(AHEAD_SECONDS * UnixNanos::PER_SECOND)
 }
 
