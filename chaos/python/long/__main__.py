@@ -11,6 +11,7 @@ import sys
 
 from .image import image
 from .kubernetes import kubernetes
+from .moves import moves
 from .openapi import openapi
 from .packages import packages
 from .parts import bank, chaos, cold_seeds, fuzz, hour, old_seeds, seeds
@@ -22,7 +23,8 @@ from .turn import Turn
 PARTS = {
     part.__name__.replace("_", "-"): part
     for part in (
-        seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, image, kubernetes, stores, sign_in, recordings, hour,
+        seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, moves, packages, image, kubernetes, stores, sign_in,
+        recordings, hour,
     )
 }
 MOST_MINUTES = 7 * 24 * 60
