@@ -9,11 +9,12 @@ use crate::support::members::{
     Cluster, PATIENCE_S, address, join_at, move_shards, same_state, set_shards, state_of_node,
     stop_all, until, voters,
 };
-use crate::support::{pass, span};
+use crate::support::{ERRORS_ONLY, apply, pass, span};
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_model::cluster::NodeUse;
 use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::settings::PolicyFile;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::ShardRecord;
 use spandrel_runtime::{Env, StartPhase};
@@ -351,6 +352,10 @@ async fn each_resync_repeats_each_span_once() {
     cluster.replication = 2;
     let [first, second, third] = cluster.three().await;
     until(&first, |view| view.lacking.is_empty()).await;
+    // The traces must stay open: a copy of the running hour would move kept traces to blocks.
+    let policy = format!("decision: {{idle: 60s, max_age: 60s}}\n{ERRORS_ONLY}");
+    apply::<PolicyFile>(&first, &policy).await.unwrap();
+    pass(1).await;
     let first = send_traces(&cluster, first, SPANS).await;
     for _ in 0..RESYNCS {
         join_third_replica(&first).await;

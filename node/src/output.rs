@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
-use spandrel_api::dto::{MAY_LACK_DROPS, Receipt};
+use spandrel_api::dto::Receipt;
 use spandrel_api::time::format_second;
 use spandrel_model::amount::{counted, format_rounded_size};
 
@@ -142,9 +142,6 @@ pub fn receipt_line(receipt: &Receipt) -> String {
     if receipt.complete {
         if receipt.store_unchecked {
             range += ", unless this node runs from a backup: it has not reached its cold store yet";
-        }
-        if receipt.may_lack_drops {
-            range += &format!(", except that {MAY_LACK_DROPS}");
         }
         return format!("complete from {range}\n");
     }

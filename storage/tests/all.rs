@@ -12,6 +12,7 @@ mod journal_erasure;
 mod journal_failed_sync;
 mod journal_filters;
 mod journal_frame;
+mod journal_inherited;
 mod journal_salvage;
 mod journal_scan;
 mod page_damage;

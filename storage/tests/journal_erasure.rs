@@ -114,3 +114,28 @@ fn the_last_slice_is_not_trimmed() {
     drop(journal);
     assert_eq!(open(&disk).unwrap().last_lsn(SHARD), Lsn(1));
 }
+
+#[test]
+fn erased_spans_leave_inherited_slices_and_enter_no_new_ones() {
+    let giver = open(&SimulatedDisk::new(2)).unwrap();
+    giver.commit(&[leak(1), leak(2)], UnixNanos(NOW)).unwrap();
+    let disk = SimulatedDisk::new(1);
+    let journal = open(&disk).unwrap();
+    let copy = |last| crate::journal_inherited::copy(&giver, &journal, SHARD, last).unwrap();
+    copy(1);
+    journal.finish_inheritance(UnixNanos(0)).unwrap();
+    copy(2);
+
+    hide(&journal);
+    rewrite(&journal).unwrap();
+    assert!(!is_on(&disk));
+    assert!(journal.finish_inheritance(UnixNanos(0)).is_err());
+
+    copy(2);
+    journal.finish_inheritance(UnixNanos(0)).unwrap();
+    assert!(!is_on(&disk));
+    assert_eq!(
+        [1, 2].map(|lsn| traces(&journal, lsn)),
+        [[TraceId([8; 16])]; 2]
+    );
+}

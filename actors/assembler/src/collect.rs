@@ -32,7 +32,7 @@ const _: () = assert!(MAX_ADDED_VALUES <= u8::MAX as usize);
 /// The traces of a record that may repeat spans which the journal has forgotten. A span has ended before it is sent, so only
 /// one that ended before all known verdicts can.
 pub(super) fn older_traces(batch: &SpanBatch, rows: &[u32], step: &Step<'_>) -> BTreeSet<TraceId> {
-    let (known_since, mut traces) = (step.decided.known_since(batch.received_at), BTreeSet::new());
+    let (known_since, mut traces) = (step.decided.known_since(), BTreeSet::new());
     for &row in rows {
         if let Some(span) = batch.spans.get(row as usize)
             && span.end < known_since

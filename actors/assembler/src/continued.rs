@@ -7,9 +7,8 @@ use spandrel_model::policy::Decision;
 use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::{Entry, Phase};
-use super::state::{Effects, Recall, ShardState, Step};
+use super::state::{Effects, ShardState, Step};
 use super::view::is_whole;
-use crate::limits::REPEATED_VERDICTS_MS;
 
 /// The result of the search for stored spans of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,16 +23,6 @@ pub enum EarlierPart {
     },
     /// A node or an archive that may have the trace cannot be read.
     Unknown,
-}
-
-/// The answer of other nodes about a drop from before this one joined the shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MissedDrop {
-    None,
-    /// Another node has dropped the trace, and has these spans in its journal.
-    Elsewhere,
-    /// A node that may have dropped it has not answered.
-    Unheard,
 }
 
 /// The progress of that search for an entry.
@@ -60,44 +49,13 @@ impl ShardState {
         std::mem::take(&mut self.unchecked)
     }
 
-    /// Takes the keeps of traces of which another node may have dropped earlier spans.
-    pub fn take_doubted(&mut self) -> Vec<Recall> {
-        std::mem::take(&mut self.doubted)
-    }
-
-    /// Doubts a trace whose page could not wait for its search. Every replica does so, because any may lead the shard next.
-    pub(crate) fn doubt_if_unchecked(&mut self, slot: u32) {
-        if let Some(entry) = &self.slots[slot as usize]
-            && let Phase::Kept(kept) = &entry.phase
-            && !entry.partial
-            && !entry.check.has_result()
-            && may_follow_drop(entry.has_root, entry.start, kept.record.decided_at)
-        {
-            self.doubted.push(Recall(kept.record.clone()));
-        }
-    }
-
     /// Whether an entry passes for a whole trace, although a search may yet find earlier spans of it.
     pub(crate) fn may_continue(&self, entry: &Entry) -> bool {
         let is_answered =
             entry.check == Check::Answered && !matches!(entry.phase, Phase::Deciding(_));
-        self.needs_search(entry) && !is_answered && is_whole(entry)
-    }
-
-    /// The condition of [`Self::is_checked`], for queries. A trace that has only waited long for its page gets no search, so
-    /// they must not wait for one.
-    fn needs_search(&self, entry: &Entry) -> bool {
-        let repeated_since = entry
-            .received_at
-            .minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
-        seems_late(entry, repeated_since.max(self.covered_since))
-    }
-
-    /// Whether a node has left open if it has dropped the trace of a live entry, and no new root has arrived since.
-    pub(crate) fn is_unheard(&self, entry: &Entry) -> bool {
-        entry.missed == MissedDrop::Unheard
-            && self.needs_search(entry)
-            && entry.dropped_by().is_none()
+        // A trace that has only waited long for its page gets no search, so queries must not wait for one.
+        let needs_search = seems_late(entry, entry.known_since.max(self.covered_since));
+        needs_search && !is_answered && is_whole(entry)
     }
 
     /// Asks at once for the searches that a query over a range depends on. Returns false if there are none.
@@ -114,16 +72,7 @@ impl ShardState {
             else {
                 continue;
             };
-            // The silent node may be back. What it has dropped may lie in any range.
-            let asks_again = self.is_unheard(entry) && can_ask_again(entry);
-            let is_wanted =
-                asks_again || (entry.start < to && entry.end >= from && self.may_continue(entry));
-            if let Some(entry) = &mut self.slots[slot as usize]
-                && asks_again
-                && entry.check == Check::Answered
-            {
-                entry.check = Check::Unasked;
-            }
+            let is_wanted = entry.start < to && entry.end >= from && self.may_continue(entry);
             is_waiting |= is_wanted && !self.is_checked(slot, None, step);
         }
         is_waiting
@@ -137,7 +86,7 @@ impl ShardState {
         else {
             return true;
         };
-        if !seems_late(entry, step.decided.known_since(entry.received_at)) {
+        if !seems_late(entry, step.decided.known_since()) {
             return true;
         }
         entry.check = match (entry.check, &entry.phase) {
@@ -160,7 +109,7 @@ impl ShardState {
         &mut self,
         tenant: &TenantId,
         trace_id: TraceId,
-        (earlier, missed): (EarlierPart, MissedDrop),
+        earlier: EarlierPart,
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
@@ -183,9 +132,6 @@ impl ShardState {
             Phase::Kept(_) | Phase::Deciding(_) => !waited.is_idle && !waited.is_old,
             _ => false,
         };
-        let is_unanswered = earlier == EarlierPart::Unknown
-            || (earlier, missed) == (EarlierPart::None, MissedDrop::Unheard);
-        entry.missed = missed;
         if let EarlierPart::Kept { extent, .. } = earlier
             && entry.is_untimed()
             && extent.0 <= extent.1
@@ -193,7 +139,7 @@ impl ShardState {
             (entry.start, entry.end) = extent;
         }
         // Before the decision is due, a silent node may answer, or a new root may arrive.
-        if is_unanswered && can_wait {
+        if earlier == EarlierPart::Unknown && can_wait {
             return;
         }
         entry.check = match (earlier, &mut entry.phase) {
@@ -223,12 +169,6 @@ impl ShardState {
             }
             _ => Check::Answered,
         };
-        if missed != MissedDrop::None {
-            entry.is_doubted = true;
-            if let Phase::Kept(kept) = &entry.phase {
-                self.doubted.push(Recall(kept.record.clone()));
-            }
-        }
         match (earlier, due) {
             _ if !decides => {}
             (
@@ -264,27 +204,9 @@ fn seems_late(entry: &Entry, known_since: UnixNanos) -> bool {
     !entry.has_root || entry.start < known_since
 }
 
-/// Whether queries repeat the search for an entry. They fetch the traces of the others.
-pub(crate) fn can_ask_again(entry: &Entry) -> bool {
-    is_whole(entry) && !matches!(entry.check, Check::Found | Check::Failed)
-}
-
 /// Whether an entry seems to continue something, and no search has settled that.
 pub(crate) fn lacks_lookup(entry: &Entry) -> bool {
-    seems_late(entry, entry.known_since)
-        && !(entry.check.has_result() && entry.missed == MissedDrop::None)
-}
-
-/// Whether a trace may continue one whose drop was not repeated for a joining replica.
-#[must_use]
-pub fn may_follow_drop(has_root: bool, start: UnixNanos, decided_at: UnixNanos) -> bool {
-    !has_root || decided_at.since(start) > REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI
-}
-
-/// The same for a drop. Only a trace with a root is decided for being idle.
-#[must_use]
-pub fn may_continue_drop(drop: &VerdictRecord) -> bool {
-    may_follow_drop(drop.trigger == Trigger::Idle, drop.start, drop.decided_at)
+    seems_late(entry, entry.known_since) && !entry.check.has_result()
 }
 
 /// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
@@ -297,8 +219,8 @@ mod tests {
     use spandrel_model::verdict::{NO_POLICY, UNCHECKED_POLICY};
 
     use super::*;
-    use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, error_span, span, trace};
-    use crate::{Depth, PagedTrace};
+    use crate::Depth;
+    use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, span, trace};
 
     /// A shard with one healthy span, which starts a second after the shard's clock, and whose decision is due.
     fn waiting(parent: u64, known_after_seconds: u64) -> TestShard {
@@ -331,14 +253,9 @@ mod tests {
             (Verdict::Keep, UNCHECKED_POLICY, 0),
         );
         for (earlier, expected) in [
-            ((EarlierPart::None, MissedDrop::None), dropped),
-            ((EarlierPart::None, MissedDrop::Unheard), dropped),
-            (
-                (kept, MissedDrop::None),
-                (Verdict::Keep, CONTINUED_POLICY, 5),
-            ),
-            ((EarlierPart::Unknown, MissedDrop::None), unchecked),
-            ((EarlierPart::Unknown, MissedDrop::Unheard), unchecked),
+            (EarlierPart::None, dropped),
+            (kept, (Verdict::Keep, CONTINUED_POLICY, 5)),
+            (EarlierPart::Unknown, unchecked),
         ] {
             let mut shard = waiting(1, 0);
             shard.step(|state, step, effects| {
@@ -353,82 +270,11 @@ mod tests {
                 shard.state.traces(),
                 usize::from(record.verdict == Verdict::Keep)
             );
-            let is_marked = earlier == (EarlierPart::None, MissedDrop::Unheard);
-            assert_eq!(record.recall_mark().is_some(), is_marked);
-            let is_doubted = earlier == (EarlierPart::Unknown, MissedDrop::Unheard);
-            assert_eq!(shard.state.take_doubted().len(), usize::from(is_doubted));
             // Queries must not take a trace for whole whose lookup has failed.
             let partial = shard
                 .state
                 .partial_traces(&TenantId::default(), Depth::Live);
-            assert_eq!(partial.traces.len(), shard.state.traces(), "{earlier:?}");
-        }
-    }
-
-    #[test]
-    fn a_page_that_has_not_waited_for_the_search_leaves_a_doubt() {
-        for (parent, is_answered, doubts) in [(1, false, 1), (1, true, 0), (0, false, 0)] {
-            let mut shard = TestShard::new(ERRORS_ONLY);
-            shard.state.reopen_traces();
-            shard.send(1, &[error_span(2, parent)]);
-            shard.commit();
-            shard.wait(600);
-            if is_answered {
-                let nothing = (EarlierPart::None, MissedDrop::None);
-                shard.step(|state, step, effects| {
-                    state.checked(&TenantId::default(), trace(1), nothing, step, effects)
-                });
-            }
-            shard.state.paged(&[PagedTrace {
-                tenant: TenantId::default(),
-                trace_id: trace(1),
-                fragment: shard.next_lsn,
-            }]);
-            assert_eq!(
-                (shard.state.traces(), shard.state.take_doubted().len()),
-                (0, doubts)
-            );
-        }
-    }
-
-    #[test]
-    fn a_keep_is_doubted_if_the_drop_that_it_replaces_may_have_continued_another() {
-        for (parent, doubts) in [(0, 0), (1, 1)] {
-            let mut shard = TestShard::new(ERRORS_ONLY);
-            shard.send(1, &[span(2, parent)]);
-            shard.wait(if parent == 0 { 20 } else { 600 });
-            let drop = shard.commit().remove(0);
-            shard.state.reopen_traces();
-            shard.step(|state, step, effects| state.promote_dropped(drop, step, effects));
-            assert_eq!(shard.commit()[0].verdict, Verdict::Keep);
-            assert_eq!(shard.state.take_doubted().len(), doubts);
-        }
-    }
-
-    #[test]
-    fn a_query_asks_again_about_a_kept_trace_until_the_silent_node_answers() {
-        let (mut shard, tenant) = (TestShard::new(ERRORS_ONLY), TenantId::default());
-        shard.state.reopen_traces();
-        shard.send(1, &[error_span(2, 1)]);
-        shard.commit();
-        shard.wait(15);
-        for missed in [MissedDrop::Unheard, MissedDrop::Unheard, MissedDrop::None] {
-            assert_eq!(shard.state.take_unchecked().len(), 1);
-            shard.step(|state, step, effects| {
-                state.checked(
-                    &tenant,
-                    trace(1),
-                    (EarlierPart::None, missed),
-                    step,
-                    effects,
-                );
-                let warns = state
-                    .partial_traces(&tenant, Depth::Live)
-                    .unheard_at
-                    .is_some();
-                let asks = state.check_now(&tenant, (UnixNanos(0), UnixNanos(1)), step);
-                assert_eq!([warns, asks], [missed == MissedDrop::Unheard; 2]);
-            });
+            assert_eq!(partial.len(), shard.state.traces(), "{earlier:?}");
         }
     }
 
@@ -443,7 +289,7 @@ mod tests {
             state.checked(
                 &TenantId::default(),
                 trace(1),
-                (EarlierPart::None, MissedDrop::None),
+                EarlierPart::None,
                 &follower,
                 effects,
             );

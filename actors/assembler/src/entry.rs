@@ -8,7 +8,7 @@ use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{Contexts, LeafBits, Upstream, ValueKeys};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
-use super::continued::{Check, MissedDrop};
+use super::continued::Check;
 use super::counting::Calls;
 use super::flows::FlowFacts;
 use super::paging::ReceiptTimes;
@@ -103,6 +103,8 @@ pub(crate) struct Kept {
     pub(crate) build_locally: bool,
     /// Earlier spans of the trace are in a block; the entry holds only later ones.
     pub(crate) stored: bool,
+    /// Other replicas may have trimmed the verdict.
+    pub(crate) is_fading: bool,
 }
 
 /// What an entry has got of its trace.
@@ -164,10 +166,6 @@ pub(crate) struct Entry {
     pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
-    /// What other nodes last answered about a drop of earlier spans.
-    pub(crate) missed: MissedDrop,
-    /// Its decision has gone ahead although another node may have dropped earlier spans, which were not recalled.
-    pub(crate) is_doubted: bool,
     /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,
     pub(crate) flow: FlowFacts,
@@ -225,8 +223,6 @@ impl Entry {
             known_since: UnixNanos(0),
             check: Check::Unasked,
             repeated_only: false,
-            missed: MissedDrop::None,
-            is_doubted: false,
             truncated: false,
             flow: FlowFacts::default(),
             added_keys: AddedKeys::default(),

@@ -1,7 +1,7 @@
 //! Tests of seeds, links and linked keeps.
 
 use spandrel_model::batch::SpanKind;
-use spandrel_model::ids::{Lsn, TenantId, Term, UnixNanos};
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::verdict::{LINKED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use crate::counting::Arrival;
@@ -133,20 +133,6 @@ fn a_linked_keep_waits_for_the_own_decision_and_is_no_seed_until_it_fails() {
         keep(&mut shard, 1, None),
         Linking::Answered(LinkedKeep::AlreadyKept)
     );
-}
-
-/// A replica that joined after the drop wrote no page, and queries that asked it showed the trace as dropped again.
-#[test]
-fn a_keep_in_a_later_term_recalls_the_spans() {
-    for (term, recalls) in [(0, 0), (2, 1)] {
-        let mut shard = shard();
-        shard.send(1, &[span(1, 0)]);
-        let drop = decide(&mut shard).remove(0);
-        shard.next_lsn = shard.next_lsn.max(Lsn::before_term(Term(term)).next());
-        assert_eq!(keep(&mut shard, 1, Some(&drop)), Linking::Decided);
-        shard.commit();
-        assert_eq!(shard.effects.recall.len(), recalls);
-    }
 }
 
 #[test]

@@ -8,15 +8,6 @@ pub const MAX_LIVE_POLICIES: usize = 8;
 /// Milliseconds for which a shard remembers the dropped traces whose late spans a resync is repeating. A resync waits
 /// no longer than this for memory.
 pub const REPEATED_LATE_SPANS_MS: u64 = 120_000;
-/// Late keeps that a shard remembers, so that its next primary can recover their missing spans. With ten records each
-/// they take 320 KB of memory.
-pub const MAX_LATE_KEEPS: usize = 1_024;
-/// Milliseconds for which a late keep is remembered unless the primary renews it: long enough for several failovers in a row.
-pub const LATE_KEEP_MS: u64 = 60_000;
-/// Verdicts of this many last milliseconds are repeated for a joining replica in any case: nearly all late spans arrive
-/// within them. An hour with 12,500 verdicts a second would be 45 million.
-pub const REPEATED_VERDICTS_MS: u64 = 120_000;
-
 /// Most spans of a trace that is kept because it is linked to a failed one. Larger ones are batch jobs, which many
 /// failures would each bring back.
 pub const MAX_LINKED_SPANS: u32 = 10_000;

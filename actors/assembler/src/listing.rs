@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::CERTAIN;
 
-use super::continued::{Check, MissedDrop, can_ask_again};
+use super::continued::Check;
 use super::entry::{Entry, Phase};
 use super::state::ShardState;
 use super::view::{Depth, is_whole};
@@ -33,78 +33,25 @@ pub struct PartialTrace {
     pub trace_id: TraceId,
     /// The earliest start that the shard knows.
     pub start: UnixNanos,
-    pub is_dropped: bool,
-    /// If it was dropped, even if only at first: the first record with its spans.
-    pub dropped_from: Option<Lsn>,
-    /// Only another node knows of a drop, and has its spans.
-    pub has_missed_drop: bool,
-}
-
-/// The traces of a tenant that have further spans, or may have.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartialTraces {
-    pub traces: Vec<PartialTrace>,
-    /// Until then, the shard has kept more of them than it can remember.
-    pub overflowed_at: Option<UnixNanos>,
-    /// Until then, it has kept traces whose dropped spans may be on a node that has not answered.
-    pub doubted_at: Option<UnixNanos>,
-    /// The last arrival of a span whose live trace may have such a drop, as the search for this query has found.
-    pub unheard_at: Option<UnixNanos>,
 }
 
 impl ShardState {
-    /// Lists the partial entries, the kept ones with spans of a later hour, and the traces whose dropped spans are being
-    /// recalled. Another replica may have archived the first hour of such a kept trace, before this one has written it.
+    /// Lists the partial entries that are not dropped, and the kept ones with spans of a later hour. Another replica may
+    /// have archived the first hour of such a kept trace, before this one has written it.
     #[must_use]
-    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> PartialTraces {
+    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> Vec<PartialTrace> {
         let number = self.tenants.iter().position(|known| known == tenant);
         let own = |entry: &&Entry| Some(entry.tenant as usize) == number && depth.includes(entry);
         let entries = self.entries().filter(own).filter(|entry| {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
             let is_split = matches!(&entry.phase, Phase::Kept(it) if !entry.is_paged_whole(it));
-            is_unchecked || is_split || !is_whole(entry) || entry.missed == MissedDrop::Elsewhere
+            (is_unchecked || is_split || !is_whole(entry)) && entry.dropped_by().is_none()
         });
-        let unheard_at = |asks_again| {
-            let unheard = self
-                .entries()
-                .filter(own)
-                .filter(|entry| self.is_unheard(entry) && can_ask_again(entry) == asks_again);
-            unheard.map(|entry| entry.last_at).max()
+        let partial = |entry: &Entry| PartialTrace {
+            trace_id: entry.trace_id,
+            start: entry.earliest(),
         };
-        let partial = |entry: &Entry| {
-            let is_stored = matches!(&entry.phase, Phase::Kept(kept) if kept.stored);
-            let drop = entry
-                .verdict()
-                .filter(|verdict| verdict.follows_drop() && !is_stored);
-            PartialTrace {
-                trace_id: entry.trace_id,
-                start: entry.earliest(),
-                is_dropped: entry.dropped_by().is_some(),
-                dropped_from: drop.and_then(|drop| drop.references.first().copied()),
-                has_missed_drop: entry.missed == MissedDrop::Elsewhere,
-            }
-        };
-        // A page may be built before the dropped spans of a late keep are recalled.
-        let recalled = self
-            .late_keeps
-            .recalled(tenant)
-            .filter(|keep| keep.follows_drop());
-        let recalled = recalled.map(|keep| PartialTrace {
-            trace_id: keep.trace_id,
-            start: keep.start,
-            is_dropped: false,
-            dropped_from: keep.references.first().copied(),
-            has_missed_drop: false,
-        });
-        PartialTraces {
-            traces: entries.map(partial).chain(recalled).collect(),
-            overflowed_at: self.given_up().map(|keep| keep.decided_at),
-            doubted_at: self
-                .late_keeps
-                .newest_pending(tenant)
-                .max(unheard_at(false)),
-            unheard_at: unheard_at(true),
-        }
+        entries.map(partial).collect()
     }
 
     /// The traces of a tenant that are not dropped and may have spans that start in the range; both ends are inclusive.

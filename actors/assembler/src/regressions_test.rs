@@ -1,9 +1,9 @@
 //! Regression tests. Each comment describes the failure that the test prevents.
 
-use spandrel_model::ids::{Lsn, TenantId, Term, UnixNanos};
+use spandrel_model::ids::{Lsn, TenantId, UnixNanos};
 use spandrel_model::policy::{KEEP_ALL_POLICY, PolicySet};
 use spandrel_model::search::{SearchFilter, TraceState};
-use spandrel_model::verdict::{Trigger, Verdict};
+use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 
 use super::counting::Arrival;
 use super::test_shard::{
@@ -360,44 +360,64 @@ fn spans_that_a_verdict_includes_are_not_late() {
     }
 }
 
-/// A replica joined long after a trace had been kept, and received a late span of it but no verdict. It waited for the
-/// verdict forever, and its journal grew. The primary finds the keep in its own journal and repeats it.
-#[test]
-fn a_late_span_repeats_a_keep_of_an_earlier_term() {
-    let mut primary = TestShard::new(ERRORS_ONLY);
-    primary.send(1, &[error_span(1, 0)]);
-    let kept = primary.commit();
-    assert_eq!(kept[0].verdict, Verdict::Keep);
-    let taken = primary
+/// A shard with a kept trace that has left it for a page, and that keep.
+fn with_stored_trace() -> (TestShard, VerdictRecord) {
+    let mut shard = TestShard::new(ERRORS_ONLY);
+    shard.send(1, &[error_span(1, 0)]);
+    let keep = shard.commit().remove(0);
+    let taken = shard
         .state
         .collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "p".into());
-    let paged: Vec<_> = taken.iter().map(super::KeptTrace::paged).collect();
-    primary.state.paged(&paged);
-    assert_eq!(primary.state.traces(), 0);
-    primary.next_lsn = Lsn::before_term(Term(2)).next();
+    shard.state.paged(&[taken[0].paged()]);
+    (shard, keep)
+}
+
+/// A follower that has a late span of that trace, and knows nothing of its keep.
+fn with_late_span_alone(at: Lsn) -> TestShard {
+    let mut replica = TestShard::new(ERRORS_ONLY);
+    replica.next_lsn = at;
+    replica.send(1, &[span(2, 1)]);
+    assert_eq!(replica.state.open_traces(), 1);
+    replica
+}
+
+/// Asserts that the next page has only the record of the late span, and continues the stored trace.
+fn assert_continues(replica: &mut TestShard, late: Lsn) {
+    let taken = replica
+        .state
+        .collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "p".into());
+    assert_eq!((&taken[0].references, taken[0].stored), (&vec![late], true));
+}
+
+/// A replica had trimmed a keep, and received a late span but no verdict. It waited for the verdict forever, and its
+/// journal grew.
+#[test]
+fn a_late_span_repeats_a_keep_that_other_replicas_may_have_trimmed() {
+    let (mut primary, keep) = with_stored_trace();
+    let late = primary.next_lsn;
+    primary.journaled.is_fading = true;
     primary.send(1, &[span(2, 1)]);
     primary.confirm();
-    let recalled = std::mem::take(&mut primary.effects.recall);
-    assert_eq!(recalled[0].0, kept[0]);
+    let repeated = std::mem::take(&mut primary.effects.repeated);
+    assert_eq!(repeated, [keep.without_references()]);
+    primary.step(ShardState::begin_deciding);
+    assert_eq!(primary.effects.repeated, repeated, "by the next primary");
 
-    // The trace is new to the replica.
-    let mut replica = TestShard::new(ERRORS_ONLY);
-    let (span_at, verdict_at) = (primary.next_lsn, primary.next_lsn.next());
-    let batch = replica.batch(1, &[span(2, 1)]);
+    let mut replica = with_late_span_alone(late);
     replica.step(|state, step, effects| {
-        let follows = Step {
-            decides: false,
-            ..*step
-        };
-        state.apply(span_at, &batch, &[0], &follows, effects);
-        let open = state.view(&tenant(), trace(1), Depth::Live);
-        assert_eq!(open.map(|open| open.state), Some(TraceState::Open));
-        let keeps: Vec<_> = recalled.into_iter().map(|recall| recall.0).collect();
-        state.apply_repeated_verdicts(verdict_at, &keeps, &follows, effects);
-        state.commit_up_to(verdict_at);
+        state.apply_repeated_verdicts(late.next(), &repeated, step, effects)
     });
-    let known = replica.state.view(&tenant(), trace(1), Depth::Live);
-    assert_eq!(known.map(|known| known.state), Some(TraceState::Kept));
+    assert_continues(&mut replica, late);
+}
+
+#[test]
+fn a_joining_replica_finds_the_keep_of_its_late_spans_in_the_history() {
+    let (primary, keep) = with_stored_trace();
+    let mut replica = with_late_span_alone(primary.next_lsn);
+    replica.journaled.verdicts.insert(trace(1), keep);
+    replica.step(ShardState::reconfirm);
+    replica.confirm();
+    assert_continues(&mut replica, primary.next_lsn);
 }
 
 /// A replica left its shard when it knew a trace as dropped, and the trace was kept meanwhile. The replica joined again
@@ -457,85 +477,6 @@ fn a_query_for_stored_traces_returns_a_dropped_trace_with_late_spans() {
         2,
         "the drop's record and the late one"
     );
-}
-
-/// A primary had joined after a drop, and an error arrived late. It was killed before it had copied the earlier spans
-/// to all replicas. After its restart it did not resume, and a search did not find the trace. (`replay 238`)
-#[test]
-fn the_next_primary_copies_late_keeps_to_all_replicas() {
-    let mut shard = TestShard::new(ERRORS_ONLY);
-    shard.send(1, &[span(1, 0)]);
-    shard.wait(10);
-    shard.commit();
-    shard.next_lsn = Lsn::before_term(Term(2)).next();
-    shard.send(1, &[error_span(2, 1)]);
-    shard.confirm();
-    let keep_at = shard.next_lsn;
-    let kept = shard.commit();
-    assert_eq!(kept[0].trigger, Trigger::LateSpan);
-    let taken = shard
-        .state
-        .collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "p".into());
-    let paged: Vec<_> = taken.iter().map(super::KeptTrace::paged).collect();
-    shard.state.paged(&paged);
-    assert_eq!(shard.state.traces(), 0);
-    // Its page may lack the dropped span.
-    let partial = shard.state.partial_traces(&tenant(), Depth::Live);
-    let named = partial
-        .traces
-        .iter()
-        .map(|one| (one.trace_id, one.dropped_from));
-    assert!(named.eq([(trace(1), Some(kept[0].references[0]))]));
-
-    shard.effects.recall.clear();
-    shard.step(ShardState::begin_deciding);
-    let recalls = std::mem::take(&mut shard.effects.recall);
-    assert_eq!(recalls.len(), 1);
-    assert_eq!(recalls[0].0, kept[0]);
-    assert_eq!(
-        shard.state.low_water(),
-        keep_at,
-        "a replay finds the keep again"
-    );
-
-    // The primary renews the note while it waits for a node that is down.
-    let pending = kept[0].marked(Some(spandrel_model::verdict::RecallMark::Pending));
-    shard.wait(200);
-    let renewed_at = shard.next_lsn;
-    shard.next_lsn = renewed_at.next();
-    shard.step(|state, step, effects| {
-        state.apply_repeated_verdicts(renewed_at, &[pending], step, effects)
-    });
-    shard.step(ShardState::begin_deciding);
-    assert_eq!(std::mem::take(&mut shard.effects.recall), recalls);
-    assert_eq!(shard.state.low_water(), renewed_at);
-
-    // Some time later no primary has to copy them any more.
-    shard.wait(200);
-    assert!(shard.state.low_water() > renewed_at);
-    shard.step(ShardState::begin_deciding);
-    assert_eq!(shard.effects.recall, []);
-}
-
-/// The spans of each recall arrived after their trace had got its page, and caused the next recall. The shard always had a
-/// trace without a page, so no other node could copy its earlier terms.
-#[test]
-fn repeated_spans_of_a_kept_trace_cause_no_recall() {
-    for (arrival, recalls) in [(Arrival::Other, 1), (Arrival::Repeated, 0)] {
-        let mut shard = TestShard::new(ERRORS_ONLY);
-        shard.send(1, &[error_span(1, 0)]);
-        shard.commit();
-        let taken = shard
-            .state
-            .collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "p".into());
-        shard.state.paged(&[taken[0].paged()]);
-        shard.next_lsn = Lsn::before_term(Term(2)).next();
-        shard.send_as(arrival, 1, &[span(2, 1)]);
-        shard.confirm();
-        assert_eq!(std::mem::take(&mut shard.effects.recall).len(), recalls);
-        shard.step(ShardState::begin_deciding);
-        assert_eq!(shard.effects.recall.len(), recalls, "by the next primary");
-    }
 }
 
 /// A primary failed before the keep of a trace with an error was committed. The next primary had the spans, but waited

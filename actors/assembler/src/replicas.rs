@@ -1,11 +1,11 @@
 //! Replication of a shard's state: records that a resync repeats for joining replicas, and changes of the primary.
 
-use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::entry::Phase;
 use super::repeated_late_spans::RepeatedLateSpans;
-use super::state::{EarlierVerdict, Effects, HeldRecords, ShardState, Step};
+use super::state::{Effects, PriorVerdict, ShardState, Step};
 
 /// A trace of the shard, as a joining replica must learn it.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,7 +37,6 @@ impl ShardState {
             let trace = (&record.tenant, record.trace_id);
             let late = &mut self.repeated_late_spans;
             late.add_verdict(trace, record.verdict, lsn, step.now);
-            self.late_keeps.add_repeated(record, lsn, step.now);
         }
         for record in records.iter().filter(|it| it.verdict == Verdict::Drop) {
             self.note_repeated_drop(record);
@@ -77,71 +76,37 @@ impl ShardState {
         }
     }
 
-    /// Whether replicas may lack spans of a trace whose keep is in record `at`. If so, notes the trace for the next
-    /// primary.
-    pub fn note_late_keep(&mut self, keep: &VerdictRecord, at: Lsn, now: UnixNanos) -> bool {
-        // A replica that has the keep has all records of its term: none joins the in-sync set within a term.
-        let first = keep.references.first();
-        let is_of_one_term = first.is_some_and(|first| first.term() == at.term());
-        let is_late = keep.trigger.follows_drop();
-        let may_lack = is_late && !is_of_one_term;
-        if may_lack {
-            self.late_keeps.add(keep, at, now);
+    /// The journal has inherited the shard's earlier verdicts. Open traces may turn out to be late spans of decided ones.
+    pub fn reconfirm(&mut self, step: &Step<'_>, effects: &mut Effects) {
+        for slot in (0..).take(self.slots.len()) {
+            let entry = self.slots[slot as usize].as_ref();
+            let Some(entry) = entry.filter(|entry| entry.phase == Phase::Open) else {
+                continue;
+            };
+            let (tenant, trace_id) = (&self.tenants[entry.tenant as usize], entry.trace_id);
+            if step
+                .decided
+                .prior(self.shard(), tenant, trace_id, self.applied)
+                != PriorVerdict::None
+            {
+                effects.confirm.push((tenant.clone(), trace_id));
+                self.set_phase(slot, Phase::Unconfirmed(None));
+            }
         }
-        may_lack
     }
 
-    /// Whether replicas may lack the keep `earlier` or its spans, because they have joined since or have deleted it. If so,
-    /// notes the trace for the next primary. `late` is the record of the first late span, or `None` for the last applied record.
-    pub(super) fn note_earlier_keep(
-        &mut self,
-        late: Option<Lsn>,
-        earlier: &EarlierVerdict,
-        now: UnixNanos,
-    ) -> bool {
-        let is_older = earlier.record.input_lsn.term() < self.applied.term();
-        let may_lack = earlier.record.verdict == Verdict::Keep
-            && (!earlier.is_here || is_older || earlier.is_fading);
-        if may_lack {
-            let at = late.unwrap_or(self.applied);
-            self.late_keeps.add(&earlier.record, at, now);
-        }
-        may_lack
-    }
-
-    /// Remembers a doubt of a follower, in case it leads the shard next.
-    pub fn note_doubt(&mut self, keep: &VerdictRecord, now: UnixNanos) {
-        self.late_keeps.add_doubt(keep, now);
-    }
-
-    /// Notes that nobody will fetch the earlier spans of a kept trace, so that queries say so.
-    pub fn give_up_recall(&mut self, keep: &VerdictRecord, now: UnixNanos) {
-        self.late_keeps.give_up(keep, None, now);
-    }
-
-    /// The newest such keep.
-    #[must_use]
-    pub fn given_up(&self) -> Option<&VerdictRecord> {
-        self.late_keeps.given_up()
-    }
-
-    /// Recalls no keep from before the recovery window. No journal has its dropped spans any more, and the kept ones would be
-    /// stored again in an hour that expires later.
-    pub fn forget_old_keeps(&mut self, window_start: UnixNanos, effects: &mut Effects) {
-        // A replay asks again for the recalls of its keeps.
-        effects
-            .recall
-            .retain(|wanted| wanted.0.decided_at >= window_start);
-        self.late_keeps.forget(window_start);
-    }
-
-    /// This node becomes the primary. It continues what the previous primary may not have finished: keeps that no later
-    /// span can change, and missing spans that must be copied to all replicas.
+    /// This node becomes the primary. It does what the previous primary may have left undone: it makes the keeps that no
+    /// later span can change, and repeats the keeps that other replicas may have trimmed.
     pub fn begin_deciding(&mut self, step: &Step<'_>, effects: &mut Effects) {
-        self.late_keeps
-            .resume(step.now, &mut effects.recall, &mut self.doubted);
-        for slot in 0..self.slots.len() {
-            self.decide_at_once(u32::try_from(slot).unwrap_or(u32::MAX), step, effects);
+        for slot in (0..).take(self.slots.len()) {
+            if let Some(Phase::Kept(kept)) = self.slots[slot as usize].as_ref().map(|it| &it.phase)
+                && kept.is_fading
+            {
+                effects
+                    .repeated
+                    .push(kept.record.clone().without_references());
+            }
+            self.decide_at_once(slot, step, effects);
         }
     }
 
@@ -174,8 +139,6 @@ impl ShardState {
         }
         self.applied = self.applied.max(applied);
         self.repeated_late_spans = RepeatedLateSpans::default();
-        self.late_keeps.discard(kept_up_to, self.applied);
-        self.held_records = HeldRecords::FromNext;
     }
 
     /// Marks all kept traces as ready for their page, without waiting for more spans.
@@ -236,6 +199,7 @@ impl ShardState {
             trace_id: entry.trace_id,
             references: entry.references.to_vec(),
             verdict: match &entry.phase {
+                Phase::Kept(kept) if kept.stored => Some(kept.record.clone().without_references()),
                 Phase::Kept(kept) => Some(kept.record.clone()),
                 Phase::LateDropped(record) => Some((**record).clone()),
                 Phase::Deciding(deciding) => deciding.earlier.clone(),

@@ -93,10 +93,11 @@ pub(crate) const EVERYTHING: PagingScope = PagingScope { all: true, ..READY };
 pub(crate) struct JournaledVerdicts {
     pub(crate) verdicts: BTreeMap<TraceId, VerdictRecord>,
     pub(crate) known_since: UnixNanos,
+    pub(crate) is_fading: bool,
 }
 
 impl VerdictHistory for JournaledVerdicts {
-    fn known_since(&self, _: UnixNanos) -> UnixNanos {
+    fn known_since(&self) -> UnixNanos {
         self.known_since
     }
 
@@ -269,8 +270,7 @@ impl TestShard {
         for (tenant, trace_id) in std::mem::take(&mut self.effects.confirm) {
             let found = self.journaled.verdicts.get(&trace_id).cloned();
             let found = found.map(|record| EarlierVerdict {
-                is_here: true,
-                is_fading: false,
+                is_fading: self.journaled.is_fading,
                 record,
             });
             self.step(|state, step, effects| {

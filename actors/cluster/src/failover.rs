@@ -4,6 +4,7 @@ use spandrel_model::ids::{NodeId, ShardId, Term};
 use spandrel_raft::state::{NodeState, ShardChange, ShardRecord};
 use spandrel_raft::{ClusterState, Command};
 
+use crate::copies::recent::is_whole;
 use crate::limits::MAX_SHARD_CHANGES;
 use crate::placement::{has_enough_without, least_replicas, planned};
 
@@ -27,7 +28,7 @@ pub fn failovers(state: &ClusterState) -> impl Iterator<Item = Command> + use<> 
         Some(ShardChange {
             shard,
             expected: old.clone(),
-            record: successor(state, old, order)?,
+            record: successor(state, (shard, old), order)?,
         })
     };
     let changes: Vec<ShardChange> = orphans.into_iter().filter_map(change).collect();
@@ -59,15 +60,24 @@ pub fn is_restoring_replicas(state: &ClusterState) -> bool {
     has_enough_without(state, &[]) && state.shard_map.iter().any(has_too_few)
 }
 
-/// The shard's record after the failover. The new primary is an in-sync replica, preferably on a node that is neither
-/// draining nor full, then by the order of the plan. `None` if there is none, or no term number is left.
-fn successor(state: &ClusterState, old: &ShardRecord, order: &[NodeId]) -> Option<ShardRecord> {
+/// The shard's record after the failover. The new primary is an in-sync replica, preferably a whole one, then on a node
+/// that is neither draining nor full, then by the order of the plan. `None` if there is none, or no term number is left.
+fn successor(
+    state: &ClusterState,
+    (shard, old): (ShardId, &ShardRecord),
+    order: &[NodeId],
+) -> Option<ShardRecord> {
     let alive = |node: &NodeId| !state.is_down(*node);
     let rank = |node: &NodeId| {
         let record = state.nodes.get(node);
         let leaving = record.is_none_or(|record| record.state != NodeState::Up);
         let position = order.iter().position(|planned| planned == node);
-        (leaving, position.unwrap_or(usize::MAX), *node)
+        (
+            !is_whole(state, shard, *node),
+            leaving,
+            position.unwrap_or(usize::MAX),
+            *node,
+        )
     };
     let isr: Vec<NodeId> = old.isr.iter().copied().filter(alive).collect();
     let primary = isr.iter().copied().min_by_key(rank)?;

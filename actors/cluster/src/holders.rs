@@ -5,10 +5,14 @@
 //! that was kept in the term, also after it has left the shard. So a node that leaves a shard or starts it again
 //! discards everything but kept traces, and writes these to a block first.
 
-use spandrel_model::ids::{Bucket, NodeId, ShardId};
+use std::collections::BTreeSet;
+
+use spandrel_model::ids::{Bucket, NodeId, ShardId, Term};
 use spandrel_raft::ClusterState;
 use spandrel_raft::limits::MAX_HOLDER_CHANGES;
 use spandrel_raft::state::{HolderChange, HolderKey};
+
+use crate::copies::recent;
 
 /// The holders that node `me` has yet to record for the shards that it leads. They are for the bucket `now` and the one
 /// before it, because a trace that is open when a term begins may have started there.
@@ -33,6 +37,29 @@ pub fn holder_changes(state: &ClusterState, me: NodeId, now: Bucket) -> Vec<Hold
                 holders: record.isr.clone(),
             })
         })
+    });
+    changes.take(MAX_HOLDER_CHANGES).collect()
+}
+
+/// The changes that make node `me` a holder of the recent terms in which it was away. It has resumed and applied all their
+/// records, so it copies nothing. `unbroken_since` gives the term since which it has lost nothing of a shard.
+pub fn resumed_holders(
+    state: &ClusterState,
+    me: NodeId,
+    unbroken_since: impl Fn(ShardId) -> Option<Term>,
+) -> Vec<HolderChange> {
+    let in_sync = state
+        .shard_records()
+        .filter(|(_, record)| record.isr.contains(&me));
+    let unbroken = in_sync.filter_map(|(shard, _)| Some((shard, unbroken_since(shard)?)));
+    let pieces = unbroken.flat_map(|(shard, since)| {
+        recent::lacking(state, shard, me).filter(move |(_, key, _)| key.term >= since)
+    });
+    let changes = pieces.map(|(bucket, key, holders)| HolderChange {
+        bucket,
+        key,
+        expected: holders.to_vec(),
+        holders: Vec::from_iter(BTreeSet::from_iter(holders.iter().copied().chain([me]))),
     });
     changes.take(MAX_HOLDER_CHANGES).collect()
 }

@@ -43,7 +43,7 @@ pub use comparable_nodes::comparable_nodes;
 pub use duties::{Duty, View, duties, next_leader};
 pub use failover::{failovers, is_restoring_replicas, waiting_shards};
 pub use follower::{FollowerShard, Offer};
-pub use holders::holder_changes;
+pub use holders::{holder_changes, resumed_holders};
 pub use primary::{LiveSet, NextAttachment, PrimaryShard, Replica, ReplicaPhase};
 pub use proposed_changes::{ProposedChange, ShardProgress, proposed_changes};
 pub use removal::release_shards;

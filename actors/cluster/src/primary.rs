@@ -52,6 +52,8 @@ pub struct Replica {
     pub complete: bool,
     /// Joining replicas: it was complete once, so a newer map that has not arrived here may have it in the in-sync set.
     pub was_complete: bool,
+    /// Joining replicas: it is complete, and has inherited the earlier records of the recovery window too.
+    pub has_history: bool,
     /// Joining replicas: a resync is running.
     pub resyncing: bool,
     /// It holds records that were never committed, so it needs a resync.
@@ -75,6 +77,7 @@ impl Replica {
 
     fn set_complete(&mut self, complete: bool) {
         self.complete = complete;
+        self.has_history = false;
         self.was_complete |= complete;
     }
 }
@@ -179,6 +182,7 @@ impl<W> PrimaryShard<W> {
                     joined_at: Lsn(0),
                     complete: false,
                     was_complete: false,
+                    has_history: false,
                     resyncing: false,
                     diverged: false,
                     attempt: 0,
@@ -269,7 +273,8 @@ impl<W> PrimaryShard<W> {
     pub fn detach(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_mut(node) {
             replica.phase = ReplicaPhase::Detached;
-            (replica.complete, replica.resyncing) = (false, false);
+            replica.set_complete(false);
+            replica.resyncing = false;
         }
     }
 
@@ -332,6 +337,22 @@ impl<W> PrimaryShard<W> {
                 one.resyncing = done;
                 one.set_complete(done);
             }
+        }
+    }
+
+    /// The complete replicas that are not known to have the history, with their attempts.
+    pub fn without_history(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let waiting = self
+            .replicas
+            .iter()
+            .filter(|it| it.complete && !it.has_history);
+        waiting.map(|replica| (replica.node, replica.attempt))
+    }
+
+    /// A replica has reported that it has the history. A later attempt may have left it a new gap.
+    pub fn has_history(&mut self, node: NodeId, attempt: u64) {
+        if let Some(replica) = self.replica_mut(node) {
+            replica.has_history |= replica.complete && replica.attempt == attempt;
         }
     }
 

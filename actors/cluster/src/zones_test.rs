@@ -10,7 +10,7 @@ use spandrel_raft::state::{
 };
 use spandrel_raft::{ClusterSeed, ClusterState, Command, choose_voters};
 
-use crate::copies::{CopyPlanner, lacking, lacks_copy};
+use crate::copies::{CopyPlanner, lacking};
 use crate::placement::planned;
 use crate::{ShardProgress, critical_zones, failovers, holder_changes, proposed_changes};
 
@@ -108,7 +108,7 @@ impl World {
                 complete: record.joining.clone(),
                 diverged: Vec::new(),
                 caught_up: record.nodes().collect(),
-                recalls: 0,
+                with_history: record.joining.clone(),
             });
         let progress: BTreeMap<_, _> = progress.map(|one| (one.shard, one)).collect();
         for change in proposed_changes(&self.state, me, &progress, plan) {
@@ -201,15 +201,4 @@ proptest! {
         }
         prop_assert_eq!(critical_zones(state, voters).is_empty(), zones.len() != 2);
     }
-}
-
-/// A copy for another zone waited for the delay of flushes, and no copy waited in a cluster with fewer nodes than replicas.
-#[test]
-fn a_copy_is_lacking_by_the_rule_of_the_planner() {
-    let lacks = |world: &World, holders: [u64; 2]| lacks_copy(&world.state, &holders.map(NodeId));
-    let mut world = World::settled(2, &["a", "a", "b"]);
-    assert!(lacks(&world, [1, 2]) && !lacks(&world, [1, 3]));
-    world.stop(NodeId(3));
-    assert!(!lacks(&world, [1, 2]) && lacks(&world, [1, 3]));
-    assert!(!lacks(&World::settled(3, &["a", "a"]), [1, 2]));
 }

@@ -56,11 +56,6 @@ pub const MAX_INVENTORY_REQUESTS: usize = 2;
 pub const COPY_TICK_MS: u64 = 2_000;
 /// Milliseconds until a holder that refused a bucket is queried for it again. Usually it must still write a page.
 pub const COPY_RETRY_MS: u64 = 5_000;
-/// Milliseconds for which the shard map must stay the same before a holder flushes for data that lacks no copy. Exporters send
-/// a batch every 5 s, and give it 30 s.
-pub const COPY_FLUSH_DELAY_MS: u64 = 30_000;
-/// Milliseconds without ingest after which it flushes anyway.
-pub const COPY_QUIET_MS: u64 = 1_000;
 /// Milliseconds for which a node goes on reporting a lost block after it has withdrawn as its holder: longer than a query that
 /// was planned before usually lasts.
 pub const WITHDRAWN_GRACE_MS: u64 = 15_000;
@@ -74,8 +69,6 @@ pub const COPY_PATIENCE_MS: u64 = 120_000;
 pub const COPY_INDEX_WAIT_MS: u64 = 100;
 /// Milliseconds until a copy asks its holder again for a part that did not come.
 pub const COPY_RESUME_MS: u64 = 1_000;
-/// Milliseconds of a repair or a move before its end is estimated.
-pub const ESTIMATE_AFTER_MS: u64 = 10_000;
 /// Milliseconds between two questions for hours on fuller disks, while there are none.
 pub const MOVE_POLL_MS: u64 = 30_000;
 /// Milliseconds in which both nodes of a move must have counted the hour: that of a busy node takes some minutes.

@@ -43,10 +43,8 @@ pub(crate) enum Gap {
     JournalBytes(u64),
     #[error("old hours expired, moved or were rewritten during the query: repeat it")]
     Rewritten,
-    /// The coordinator knows this gap of another node by its text.
     #[error(
-        "this node got its replicas recently, and dropped traces are not copied: \
-             those from before are left out until the recovery window has passed"
+        "this node is still fetching the dropped traces of some shards from the other nodes: try later"
     )]
     EarlierDrops,
     /// The first spans of a trace were dropped and have left the journal, and later ones have not.
@@ -62,10 +60,6 @@ pub(crate) enum Gap {
         "some new spans may continue a trace on a node that has not answered, so a result may be only a part of its trace"
     )]
     Unchecked,
-    #[error(
-        "too many traces were kept while other nodes had their first spans, so some results may lack these: a fetch by id has them"
-    )]
-    Unrecalled,
     #[error(
         "some traces have spans in hours that different nodes count, so their late spans may be missing or count twice"
     )]
@@ -179,8 +173,6 @@ pub(crate) struct Coverage {
     pub(crate) frame_bytes: u64,
     /// As in a receipt.
     pub(crate) dropped_since: UnixNanos,
-    /// As in a receipt.
-    pub(crate) may_lack_drops: bool,
 }
 
 impl Coverage {
@@ -218,7 +210,6 @@ impl Coverage {
         let mut part = Part::of(value, Receipt::empty(from, to));
         (part.receipt.inspected_spans, part.receipt.inspected_bytes) = (self.spans, self.bytes);
         part.receipt.dropped_since = self.dropped_since;
-        part.receipt.may_lack_drops = self.may_lack_drops;
         for (gap, (starts, shards)) in self.gaps {
             let missing = MissingPart {
                 shards: shards.iter().flat_map(ShardSet::iter).collect(),

@@ -31,4 +31,4 @@ pub use coverage::NEXT_PAGE_GOES_ON;
 pub use server::QueryServer;
 #[cfg(any(test, debug_assertions))]
 pub use server::message_oracle::check_any;
-pub use store::{QueryPort, ServedTerms};
+pub use store::QueryPort;

@@ -94,8 +94,6 @@ pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
 pub const EARLIER_PARTS_MS: u64 = 3_000;
 /// Milliseconds that a query waits for such batches while a node is down. Holders that are up answer in a fraction of that.
 pub const EARLY_CHECKS_MS: u64 = 1_000;
-/// Terms of each shard of which a node remembers that it was a replica. A recovery window rarely has more.
-pub const SERVED_TERMS: usize = 64;
 /// Fetches that a shard runs at once for the traces of such a batch. All shards together must leave turns to users.
 pub const EARLIER_FETCHES_AT_ONCE: usize = 2;
 /// Credit in bytes that a survey takes for each late trace: most results without details have about 300 bytes.

@@ -1,8 +1,9 @@
 //! The query port of a node, which leads each call to its kind.
 
-use spandrel_assembler::{EarlierPart, MissedDrop};
+use spandrel_assembler::EarlierPart;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::future::{BoxFuture, PortFuture};
+use spandrel_model::ids::Term;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
@@ -10,6 +11,7 @@ use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesReques
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
+use spandrel_raft::state::HolderKey;
 
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::{Erasure, Limit};
@@ -17,9 +19,8 @@ use spandrel_runtime::StoredTraces;
 
 use crate::coordinator::{Coordinator, Weight};
 use crate::coverage::missing_part;
-use crate::kinds::trace::{Fetch, Gathered, Marks};
+use crate::kinds::trace::{Fetch, Marks};
 use crate::limits::{LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
-use crate::plan::lacking_cells;
 use crate::store::Reading;
 
 impl Query for Coordinator {
@@ -185,23 +186,14 @@ impl StoredTraces for Coordinator {
         self.has_no_peers()
     }
 
-    fn reaches_all(&self) -> bool {
-        self.status(&self.state()).silent.is_empty()
-    }
-
-    fn lacks_hours(&self, shard: ShardId, last: Bucket) -> bool {
+    fn last_lacking_hour(&self, shard: ShardId) -> Option<Bucket> {
         let state = self.state();
-        let mut lacking = lacking_cells(&state, self.parts.node, Bucket(0));
-        lacking.any(|cell| cell.0 == shard && cell.1 <= last)
-    }
-
-    fn is_scattered(&self, shard: ShardId) -> bool {
-        !self.has_no_peers()
-            && self
-                .local()
-                .window()
-                .scattered(&self.state())
-                .contains(shard)
+        let key = |term| HolderKey { shard, term };
+        let lacking = state.holders.iter().rev().find(|(_, records)| {
+            let mut terms = records.range(key(Term(0))..=key(Term(u64::MAX)));
+            terms.any(|(_, holders)| !holders.contains(&self.parts.node))
+        });
+        lacking.map(|(bucket, _)| *bucket)
     }
 
     fn moved_before(&self) -> Bucket {
@@ -213,14 +205,13 @@ impl StoredTraces for Coordinator {
         tenant: &'a TenantId,
         trace_id: TraceId,
         before: Option<Lsn>,
-    ) -> PortFuture<'a, (TraceLookup, bool)> {
+    ) -> PortFuture<'a, TraceLookup> {
         Box::pin(async move {
             let fetch = Fetch {
                 before,
                 ..Fetch::whole(tenant, trace_id)
             };
-            let Gathered { lookup, unread, .. } = self.fetch(fetch, Marks::None).await?;
-            Ok((lookup, !unread.is_empty()))
+            Ok(self.fetch(fetch, Marks::None).await?.lookup)
         })
     }
 
@@ -229,16 +220,7 @@ impl StoredTraces for Coordinator {
         tenant: &'a TenantId,
         shard: ShardId,
         traces: &'a [TraceId],
-    ) -> BoxFuture<'a, Vec<(EarlierPart, MissedDrop)>> {
+    ) -> BoxFuture<'a, Vec<EarlierPart>> {
         Box::pin(self.find_earlier_parts(tenant, shard, traces))
-    }
-
-    fn missed_drops<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        shard: ShardId,
-        traces: &'a [TraceId],
-    ) -> BoxFuture<'a, Vec<MissedDrop>> {
-        Box::pin(self.find_missed_drops(tenant, shard, traces))
     }
 }

@@ -303,3 +303,5 @@ pub const LEAST_QUERY_CONNECTIONS: u64 = 64;
 /// Milliseconds for which the status shows a bound after the node has last reached it, and after which the log repeats it.
 /// A journal that is too small shows only when a slice is deleted, at least every five minutes.
 pub const BOUND_SHOWN_MS: u64 = 600_000;
+/// Milliseconds of a copy of stored data before its end is estimated.
+pub const ESTIMATE_AFTER_MS: u64 = 10_000;

@@ -6,6 +6,7 @@
 //! | `route` | sends its spans to the primaries of their shards, with retries |
 //! | `writer` | numbers records, packs them into frames and commits them |
 //! | `replication` | sends frames to followers, resyncs joining replicas, proposes changes of the shard map |
+//! | `history` | copies the recovery window to joining replicas |
 //! | `assembler_actor` | runs the assembler of a shard and carries out its effects |
 //! | `replay` | rebuilds the assemblers from the journal when a node starts |
 //!
@@ -15,6 +16,7 @@
 
 mod assembler_actor;
 mod error;
+mod history;
 mod ingest;
 mod journal_decided;
 pub mod limits;

@@ -148,12 +148,19 @@ pub const DRAIN_MS: u64 = 10_000;
 /// which free memory, and the clients of the whole cluster. Primaries accept less as soon as they learn that a follower
 /// is short of memory (measured, also with a wait of a second).
 pub const INTAKE_CREDIT_WAIT_MS: u64 = 100;
-/// Newest bytes of the journal whose verdicts are repeated for a joining replica: about 170,000 verdicts of all shards.
-/// In a cluster with little load that is the whole recovery window.
-pub const REPEATED_JOURNAL_BYTES: u64 = 256 << 20;
-/// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory. As many again can wait for a node
-/// that has such spans, and for one that may have some.
-pub const MAX_RECALLS: usize = spandrel_assembler::limits::MAX_LATE_KEEPS;
+/// A replica resumes if it lacks only records of the newest bytes of the journal, or of the last milliseconds. Otherwise a
+/// resync and a copy of the history are less work, because they leave the assembler and the pager out.
+pub const RESUME_JOURNAL_BYTES: u64 = 256 << 20;
+/// See [`RESUME_JOURNAL_BYTES`].
+pub const RESUME_MS: u64 = 120_000;
+/// Frames that a node reads for one answer with a shard's history: some tens of milliseconds.
+pub const HISTORY_STEP_FRAMES: u64 = 128;
+/// Milliseconds for such an answer, which waits for its turn among the node's background work.
+pub const HISTORY_CALL_MS: u64 = 30_000;
+/// Milliseconds between two looks for shards whose history a node lacks.
+pub const HISTORY_TICK_MS: u64 = 200;
+/// Milliseconds for which a copy of a history waits for a node that does not answer, or has not started.
+pub const HISTORY_PATIENCE_MS: u64 = 60_000;
 /// Traces whose earlier verdicts are looked up in one piece of blocking work: some milliseconds.
 pub const LOOKUP_TRACES: usize = 256;
 /// Threads of a node that look up earlier verdicts at once. Commits need threads of the same pool.
@@ -192,12 +199,6 @@ pub const HISTORY_SCAN_BYTES: usize = 256 << 10;
 pub const HISTORY_FREE_BYTES: u64 = 2 << 20;
 /// References from which a drop is checked for those that the journal has trimmed.
 pub const MANY_REFERENCES: usize = 256;
-/// Attempts to recall the earlier spans of a trace: holders may be down.
-pub const RECALL_TRIES: u32 = 10;
-/// Milliseconds between two attempts at one trace, at least.
-pub const RECALL_PAUSE_MS: u64 = 1_000;
-/// Milliseconds after which the keeps of pending recalls are repeated: a third of the time for which replicas remember them.
-pub const RECALL_RENEWAL_MS: u64 = spandrel_assembler::limits::LATE_KEEP_MS / 3;
 /// Verdicts in one record: some 40 KiB.
 pub const RECORD_VERDICTS: usize = 1_000;
 /// References of the verdicts in one record, unless a single verdict has more. Each takes at most ten bytes.

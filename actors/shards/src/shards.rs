@@ -14,6 +14,7 @@ use spandrel_runtime::{AssemblerMessage, Shared, StoredTraces};
 use tokio::sync::oneshot;
 
 use crate::assembler_actor::{Assembler, AssemblerArguments, Connections};
+use crate::history::Inheritor;
 use crate::ingest::IngestPort;
 use crate::limits::{DRAIN_MS, PAUSE_DEADLINE_MS};
 use crate::replay::Recovered;
@@ -84,13 +85,18 @@ impl Shards {
         &self.assemblers
     }
 
-    /// Starts the keeper, which proposes changes of the shard map and passes new maps to the writer.
+    /// Starts the keeper, which proposes changes of the shard map and passes new maps to the writer, and the inheritor.
     pub fn start_keeper(&self, supervisor: ActorCell) -> BoxFuture<'static, Result<(), SpawnErr>> {
         let arguments = KeeperArguments {
             shared: Arc::clone(&self.parts.shared),
             settings: self.parts.settings.clone(),
             writer: self.writer.clone(),
         };
+        let inheritor = Inheritor {
+            parts: self.parts.clone(),
+            assemblers: Arc::clone(&self.assemblers),
+        };
+        self.parts.shared.spawn_job("history", inheritor.run());
         async move {
             Actor::spawn_linked(None, Keeper, arguments, supervisor).await?;
             Ok(())

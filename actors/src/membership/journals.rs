@@ -43,6 +43,9 @@ impl Member {
             }
             sleep(Duration::from_millis(COMPARE_RETRY_MS)).await;
         }
+        if comparison.next_command(&self.settings.state()).is_some() {
+            shared.storage.checkpoints.break_terms();
+        }
         self.give_up(&comparison).await
     }
 

@@ -21,7 +21,7 @@ use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::{Access, Tenants};
 use spandrel_pages::Pages;
-use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer, ServedTerms};
+use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer};
 use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::budget::files::FileBudget;
 use spandrel_runtime::{ConnectionPlaces, Env, Shared, StartPhase, compile};
@@ -57,7 +57,6 @@ pub struct Node {
     pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
     pub(crate) dry_runs: DryRunServer,
-    pub(crate) served: ServedTerms,
     /// The result of the recovery.
     pub recovery: Recovery,
 }
@@ -264,7 +263,6 @@ impl Node {
             cluster: self.member.settings.watch(),
             shared: Arc::clone(&self.shared),
             shards: Arc::clone(self.shards.assemblers()),
-            served: self.served.clone(),
         }
     }
 

@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_link::PeerService;
 use spandrel_pages::{PageParts, Pages};
-use spandrel_query::ServedTerms;
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
@@ -188,7 +187,6 @@ pub(crate) async fn start_actors(
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
-        served: ServedTerms::follow(&shared, member.settings.watch()),
         dry_runs: crate::dry_run::start(&shared, &member),
         callers,
         clock,

@@ -1,4 +1,4 @@
-//! Dropped traces stay in the journals of their term, and queries find them there or say that they cannot.
+//! Dropped traces move with their shard's journal. Queries find them there, or say that they have expired.
 
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::ports::TraceLookup;
@@ -92,24 +92,15 @@ async fn after_joins_every_node_returns_each_dropped_trace_whole() {
         assert_eq!(check_survey(&*node.node.query(), &with_dropped()).await, 30);
     }
 
-    // Only the first node has the first spans.
+    // The first node had the first spans alone when they were dropped.
     cluster.network.cut_off(&address(1));
     pass(20).await;
-    let port = nodes[2].node.query();
-    assert!(
-        !port
-            .search(with_dropped())
-            .await
-            .unwrap()
-            .receipt
-            .is_complete()
-    );
+    let found = pages(&*nodes[2].node.query(), with_dropped()).await;
+    assert_eq!(found.len(), 30);
     for trace in 1..=30 {
-        match port.trace(&tenant(), id(trace)).await {
-            Ok(TraceLookup::Found(part)) => assert!(!part.is_complete(), "{trace}"),
-            Ok(TraceLookup::Absent(absence)) => panic!("{trace}: {absence:?}"),
-            Err(error) => assert_eq!(error.code, "holders_unreachable"),
-        }
+        let answer = nodes[2].find(&tenant(), trace).await.unwrap();
+        assert_eq!(answer.missing, []);
+        assert_eq!(read(answer).await.0.len(), spans_of(trace));
     }
     stop_all(nodes.map(|node| node.node)).await;
 }
@@ -148,9 +139,9 @@ async fn a_range_before_the_journal_is_named() {
     node.node.stop().await;
 }
 
-/// A fetch called the expired spans damaged. So a search left the trace out, and advised more time.
+/// A fetch called the expired spans damaged, and a search advised more time.
 #[tokio::test(start_paused = true)]
-async fn a_dropped_trace_that_expires_part_by_part_is_judged_by_the_spans_left() {
+async fn a_dropped_trace_that_expires_part_by_part_is_fetched_with_the_spans_left() {
     expire_part_by_part(false).await;
 }
 
@@ -177,7 +168,7 @@ async fn expire_part_by_part(has_lost_a_member: bool) {
         let admin = nodes[0].node.admin();
         admin.remove_node(NodeId(4), false).await.unwrap();
     }
-    let mut spans_left = Vec::new();
+    let (mut spans_found, mut spans_left) = (Vec::new(), Vec::new());
     for step in 0..10 {
         cluster.clock.jump(HOUR / 6);
         pass(15).await;
@@ -197,22 +188,29 @@ async fn expire_part_by_part(has_lost_a_member: bool) {
         let mut answer = port.search(search).await.unwrap();
         answer.traces.retain(|it| it.trace_id < id(100));
         let mut missing = answer.receipt.missing;
-        // No node can know which other traces the one that has left had dropped.
-        missing.retain(|part| !(has_lost_a_member && part.reason.contains("are not copied")));
-        for found in &answer.traces {
-            let Ok(TraceLookup::Found(fetched)) = port.trace(&tenant(), found.trace_id).await
+        let found = answer.traces.iter().map(|it| it.span_count).sum::<u32>();
+        assert!(found > 0 || !missing.is_empty(), "step {step}");
+        let mut left = 0;
+        for trace in 1..=15 {
+            let TraceLookup::Found(fetched) = port.trace(&tenant(), id(trace)).await.unwrap()
             else {
-                panic!("{found:?}");
+                continue;
             };
-            let is_short = found.span_count < 2 + u32::from(step >= 2);
-            assert_eq!(fetched.missing.len(), usize::from(is_short), "step {step}");
-            missing.extend(fetched.missing);
+            let gaps = fetched.missing.clone();
+            let spans = read(fetched).await.0.len();
+            let is_short = spans < 2 + usize::from(step >= 2);
+            assert_eq!(gaps.len(), usize::from(is_short), "step {step}");
+            missing.extend(gaps);
+            left += spans;
         }
         missing.retain(|part| part.reason != DROPS_HAVE_EXPIRED);
         assert_eq!(missing, [], "step {step}");
-        spans_left.push(answer.traces.iter().map(|it| it.span_count).sum::<u32>());
+        spans_found.push(found);
+        spans_left.push(left);
     }
+    spans_found.dedup();
     spans_left.dedup();
+    assert_eq!(spans_found, [30, 45, 0]);
     assert_eq!(spans_left, [30, 45, 30, 15, 0]);
     stop_all(nodes.map(|one| one.node)).await;
 }

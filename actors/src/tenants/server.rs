@@ -69,15 +69,18 @@ impl Serves<wire::TenantsRequest> for TenantsServer {
             }),
             Some(Request::OlderData(_)) => {
                 let progress = &self.shared.copy_progress;
+                let inheriting = *progress.inheriting.lock();
                 Answer::OlderData(wire::OlderData {
                     lost_blocks: progress.lost_for_good.load(Ordering::Relaxed),
                     damaged_blocks: progress.damaged.lock().len() as u64,
-                    copying: progress.copying.lock().map(|copying| wire::Copying {
-                        is_move: copying.is_move,
-                        copied_bytes: copying.copied_bytes,
-                        percent: copying.percent.into(),
-                        seconds_left: copying.seconds_left,
-                    }),
+                    copying: inheriting
+                        .or(*progress.copying.lock())
+                        .map(|copying| wire::Copying {
+                            is_move: copying.is_move,
+                            copied_bytes: copying.copied_bytes,
+                            percent: copying.percent.into(),
+                            seconds_left: copying.seconds_left,
+                        }),
                 })
             }
             None => return Err(UNKNOWN_REQUEST.to_owned()),

@@ -2,17 +2,16 @@
 
 mod counted;
 mod damaged;
+mod history;
 mod hours;
 mod joined;
 mod large;
 mod map;
 mod rates;
-mod recalled;
 mod returned;
 mod twins;
 mod unarchived;
 mod undownloaded;
-mod unheard;
 
 use std::collections::{BTreeMap, BTreeSet};
 

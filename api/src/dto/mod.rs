@@ -202,13 +202,7 @@ pub struct Receipt {
     /// The node has not reached its cold store since its start. If it runs from a backup, later hours may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub store_unchecked: bool,
-    /// A trace that a late span has kept may lack the spans that were dropped at first: a node is down.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_lack_drops: bool,
 }
-
-/// The words for [`Receipt::may_lack_drops`], where an answer has no such field.
-pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node has not answered";
 
 /// `GET /v1/traces/{traceId}` without the spans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -18,7 +18,6 @@ use super::answer::Lacks;
 use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::search::{run_out, unread};
 use crate::analysis::slots::AnalysisSlots;
-use crate::dto::MAY_LACK_DROPS;
 use crate::input::jaeger::JaegerSearch;
 use crate::input::parameters::Parameters;
 use crate::limits::JAEGER_FINDING_PERCENT;
@@ -98,9 +97,6 @@ impl Source {
         }
         let mut lacks = Lacks::from_iter(unread(&receipt));
         lacks.refuse_if(traces.is_empty(), "trace")?;
-        if receipt.may_lack_drops {
-            lacks.add(None, MAY_LACK_DROPS.to_owned());
-        }
         if search.is_limit_cut {
             let most = search.limit;
             lacks.add(

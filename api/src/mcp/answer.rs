@@ -6,7 +6,6 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::shorten::{shorten, size};
-use crate::dto::MAY_LACK_DROPS;
 use crate::limits::{MAX_MCP_ANSWER_BYTES, MAX_MCP_PART_BYTES, MCP_RESERVED_BYTES};
 use crate::server::error::ApiError;
 
@@ -62,9 +61,6 @@ impl Answer {
             room: MAX_MCP_ANSWER_BYTES - MCP_RESERVED_BYTES,
         };
         let receipt = value_of(receipt);
-        if receipt.get("mayLackDrops").is_some() {
-            answer.leave_out(format!("Results may be missing: {MAY_LACK_DROPS}."));
-        }
         answer.receipt = answer.fitted(receipt, MAX_MCP_PART_BYTES);
         answer
     }

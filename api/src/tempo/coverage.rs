@@ -59,8 +59,7 @@ impl Coverage {
 
     /// The completed jobs, and all jobs.
     fn jobs(&self) -> (u32, u32) {
-        let is_partial =
-            self.has_more || !self.receipt.is_complete() || self.receipt.may_lack_drops;
+        let is_partial = self.has_more || !self.receipt.is_complete();
         let completed = self.jobs.max(1);
         (completed, completed.saturating_add(is_partial.into()))
     }

@@ -11,7 +11,6 @@ use super::coverage::Coverage;
 use super::question::{Range, Source, count, statement};
 use crate::analysis::budget::in_time;
 use crate::analysis::services::counted;
-use crate::dto::MAY_LACK_DROPS;
 use crate::input::series::scan_options;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_RETRY_MS, DEFAULT_TEMPO_EXEMPLARS};
@@ -144,7 +143,6 @@ struct End {
 
 fn split(mut answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
     let mut coverage = Coverage::new();
-    let doubt = answer.receipt.may_lack_drops.then_some(MAY_LACK_DROPS);
     coverage.add(answer.receipt);
     // Counts are 0 where nothing was read, too.
     let mut samples = answer.series.iter().flat_map(|series| &series.samples);
@@ -153,7 +151,6 @@ fn split(mut answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
     if let Some(lack) = &lack {
         mark_partial(&mut answer.series, lack)?;
     }
-    let lack = lack.or(doubt.map(str::to_owned));
     let status = match lack {
         Some(_) => PartialStatus::Partial,
         None => PartialStatus::Complete,
@@ -270,15 +267,6 @@ mod tests {
         );
         let refused = split(answer(0.0, Some("it is down"))).err().unwrap();
         assert_eq!(refused.class, ErrorClass::Unavailable);
-    }
-
-    #[test]
-    fn a_series_that_may_lack_dropped_spans_is_partial() {
-        let mut doubted = answer(0.0, None);
-        doubted.receipt.may_lack_drops = true;
-        let (_, end) = split(doubted).unwrap();
-        assert_eq!(end.status, PartialStatus::Partial);
-        assert!(end.message.contains("were dropped before"));
     }
 
     #[test]

@@ -103,7 +103,6 @@ impl From<Receipt> for proto::Receipt {
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
             store_unchecked: receipt.store_unchecked,
-            may_lack_drops: receipt.may_lack_drops,
             cold: receipt.cold.map(|cold| proto::ColdReads {
                 archives: cold.archives,
                 requests: cold.requests,
@@ -124,7 +123,6 @@ impl From<proto::Receipt> for dto::Receipt {
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
             store_unchecked: receipt.store_unchecked,
-            may_lack_drops: receipt.may_lack_drops,
             cold: receipt.cold.map(|cold| dto::ColdReads {
                 archives: cold.archives,
                 requests: cold.requests,

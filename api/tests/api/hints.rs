@@ -55,46 +55,6 @@ async fn deleted_drops_are_mentioned() {
     assert!(absent.text().contains(since), "{absent:?}");
 }
 
-#[tokio::test]
-async fn searches_say_that_a_kept_trace_may_lack_its_dropped_spans() {
-    for may_lack_drops in [false, true] {
-        let node = Node::start(Fake {
-            may_lack_drops,
-            ..Fake::default()
-        })
-        .await;
-        let own = node.get("/v1/traces/search").await.json();
-        assert_eq!(own["receipt"].get("mayLackDrops").is_some(), may_lack_drops);
-        let jaeger = node.get("/jaeger/api/traces?service=shop&limit=1").await;
-        assert_eq!(
-            jaeger.text().contains("were dropped before"),
-            may_lack_drops,
-            "{jaeger:?}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn an_empty_search_of_jaeger_v3_says_so_too() {
-    for may_lack_drops in [false, true] {
-        let node = Node::start(Fake {
-            may_lack_drops,
-            stock: Some(Stock::default()),
-            ..Fake::default()
-        })
-        .await;
-        let range =
-            "query.startTimeMin=2026-12-21T00:00:00Z&query.startTimeMax=2026-12-22T00:00:00Z";
-        let answer = node
-            .get(&format!("/jaeger/api/v3/traces?{range}"))
-            .await
-            .json();
-        assert_eq!(answer["error"]["message"], "No traces found");
-        let warning = answer["warnings"][0].as_str().unwrap_or_default();
-        assert_eq!(warning.contains("were dropped before"), may_lack_drops);
-    }
-}
-
 /// The only hint of a search, and the number of traces that its suggestion finds.
 async fn advice(node: &Node, parameters: &[(&str, &str)]) -> (String, Option<usize>) {
     let answer = ask(node, SEARCH, parameters).await;

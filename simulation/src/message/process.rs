@@ -52,9 +52,7 @@ impl VerdictHistory for ReplayDecided<'_> {
 /// The newest verdict about a trace, as the journal answers a query for it.
 pub(crate) fn earlier(log: &ShardLog, trace_id: TraceId) -> Option<EarlierVerdict> {
     let record = log.verdict(trace_id)?.clone();
-    let stored = log.blocks.contains_key(&trace_id);
     Some(EarlierVerdict {
-        is_here: record.verdict == Verdict::Drop || stored,
         is_fading: false,
         record,
     })

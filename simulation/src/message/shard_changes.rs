@@ -42,7 +42,8 @@ impl World {
                 complete: nodes(&|replica| replica.complete),
                 diverged: nodes(&|replica| replica.diverged),
                 caught_up: nodes(&|replica| replica.phase == ReplicaPhase::Live),
-                recalls: 0,
+                // A resync here repeats all verdicts, which stands for the copy of the history.
+                with_history: nodes(&|replica| replica.complete),
             };
             progress.insert(one.shard, one);
         }

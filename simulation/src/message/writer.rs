@@ -290,8 +290,6 @@ impl World {
             set_mark(side, &mut disk[shard]);
         }
         let questions: Vec<(TenantId, TraceId)> = std::mem::take(&mut side.effects.confirm);
-        // The checks do not look for the results of a recall.
-        side.effects.recall.clear();
         if !verdicts.is_empty() {
             let content = self.content(Kind::Verdicts {
                 records: verdicts,

@@ -51,10 +51,12 @@ impl Journal {
 
     /// [`Self::check_commits`], and ends the open slice. Returns the slices that may have such spans.
     pub fn begin_erasure(&self) -> Vec<SliceInfo> {
+        self.abandon_inheritance();
         let mut writer = self.writer.lock();
         writer.checks_commits = true;
-        self.held_slices().iter().for_each(|slice| slice.close());
-        self.slices()
+        let slices = self.all_slices();
+        slices.iter().for_each(|slice| slice.close());
+        Vec::from_iter(slices.iter().map(|slice| slice.info(self.allocated(slice))))
     }
 
     /// Ends [`Self::check_commits`].
@@ -84,7 +86,7 @@ impl Journal {
     /// # Errors
     /// When its new file cannot be created.
     pub fn rewrite_slice(&self, id: u64) -> Result<Option<SliceRewrite>, JournalError> {
-        let Some(old) = self.held_slices().into_iter().find(|slice| slice.id == id) else {
+        let Some(old) = self.all_slices().into_iter().find(|slice| slice.id == id) else {
             return Ok(None);
         };
         let (path, settings) = (
@@ -170,17 +172,20 @@ impl SliceRewrite {
         sealed.map_err(|error| error.during("rewrite a slice"))?;
         let _upkeep = journal.upkeep.lock();
         let is_old = |slice: &Arc<Slice>| Arc::ptr_eq(slice, &self.old);
-        if !journal.held_slices().iter().any(is_old) {
+        if !journal.all_slices().iter().any(is_old) {
             self.abandon(journal);
             return Ok(());
         }
         let mut new = self.new;
         super::rename(&*journal.disk, &new.path, &self.old.path)?;
         new.path.clone_from(&self.old.path);
-        let mut slices = journal.slices.write();
-        if let Some(place) = slices.iter_mut().find(|slice| is_old(slice)) {
-            *place = Arc::new(new);
-        }
+        let new = Arc::new(new);
+        let replace = |slices: &mut [Arc<Slice>]| {
+            let old = slices.iter_mut().filter(|slice| is_old(slice));
+            old.for_each(|place| *place = Arc::clone(&new));
+        };
+        replace(&mut journal.slices.write());
+        replace(&mut journal.inherited.write().slices);
         Ok(())
     }
 

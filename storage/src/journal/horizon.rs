@@ -1,12 +1,15 @@
 //! Looks up verdicts: the decisions about traces, which are known as long as the journal holds their slices.
 
+use std::sync::Arc;
+
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
 
 use super::error::{Corruption, InvalidFrame, JournalError};
 use super::frame::Frame;
 use super::journal::Journal;
-use super::record::RecordKind;
+use super::record::{FrameId, RecordKind};
+use super::slice::Slice;
 use super::slice::verdict_index::trace_hash;
 
 impl Journal {
@@ -16,13 +19,17 @@ impl Journal {
     pub fn maybe_decided(&self, shard: ShardId, tenant: &TenantId, trace: TraceId) -> bool {
         let mut seed = self.options.hash_seed;
         let mut hash = trace_hash(seed, shard, tenant, trace);
-        self.slices.read().iter().rev().any(|slice| {
+        let mut may_hold = |slice: &Arc<Slice>| {
             if slice.created.hash_seed != seed {
                 seed = slice.created.hash_seed;
                 hash = trace_hash(seed, shard, tenant, trace);
             }
             slice.may_hold_verdict(shard, hash)
-        })
+        };
+        if self.slices.read().iter().rev().any(&mut may_hold) {
+            return true;
+        }
+        self.inherited.read().slices.iter().any(may_hold)
     }
 
     /// The newest verdict about the trace. Reads the disk when a slice may have one and the frame is not in memory.
@@ -69,7 +76,19 @@ impl Journal {
         let mut all: Vec<Option<(VerdictRecord, UnixNanos)>> = vec![None; traces.len()];
         // A verdict that is not repeated is newer than all that come before it in the journal, so it ends the search.
         let mut is_open = vec![true; traces.len()];
-        for slice in self.held_slices().iter().rev() {
+        for slice in self.all_slices().iter().rev() {
+            if FrameId(slice.id).is_inherited() {
+                // It may fill a gap between older and newer slices.
+                let last = slice
+                    .state
+                    .read()
+                    .ranges
+                    .get(&shard)
+                    .map(|range| range.last);
+                for (is_open, found) in is_open.iter_mut().zip(&all) {
+                    *is_open = last > found.as_ref().map(|(known, _)| known.input_lsn);
+                }
+            }
             let mut places = Vec::new();
             for (number, (trace, _)) in traces.iter().enumerate().filter(|(at, _)| is_open[*at]) {
                 let positions = slice.verdict_positions(shard, slice.hash(shard, tenant, *trace));

@@ -15,6 +15,7 @@ use super::error::{Corruption, JournalError};
 use super::frame::Frame;
 use super::frame::encoded::EncodedFrame;
 use super::frame::filters::FrameFilters;
+use super::inherited::{Inheritance, Inherited};
 use super::options::JournalOptions;
 use super::record::{FrameId, LsnRange, SliceInfo};
 use super::recovery::open::FIRST_SEQUENCE;
@@ -28,13 +29,17 @@ use crate::limits::{CACHE_SHARES, MAX_FRAME_IDS, MIN_REDB_CACHE_BYTES};
 /// The journal of a node. Every method blocks; reads and commits do not wait for each other.
 ///
 /// Invariants: slices are in ascending order of their ids and of the frames in them; only the last one can be open;
-/// the spare slice has no frame. Locks are taken in the order `upkeep`, `writer`, `slices`, then a slice's own lock;
-/// only `writer` and `upkeep` are held during I/O.
+/// the spare slice has no frame. Locks are taken in the order `inheritance`, `upkeep`, `writer`, `slices` or `inherited`,
+/// then a slice's own lock; only the first three are held during I/O.
 pub struct Journal {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) options: JournalOptions,
     pub(crate) slices: RwLock<Vec<Arc<Slice>>>,
+    pub(crate) inherited: RwLock<Inherited>,
+    pub(crate) inheritance: Mutex<Option<Inheritance>>,
+    /// The number of the next inherited slice.
+    pub(crate) next_inherited: AtomicU64,
     pub(crate) writer: Mutex<Writer>,
     /// Serialises sealing and trimming.
     pub(crate) upkeep: Mutex<()>,
@@ -96,7 +101,7 @@ impl Journal {
     }
 
     /// Removes the records of these frames from the discarded ones.
-    fn restore_discarded(&self, frames: &[EncodedFrame]) -> Result<(), JournalError> {
+    pub(super) fn restore_discarded(&self, frames: &[EncodedFrame]) -> Result<(), JournalError> {
         let overlaps = |range: &LsnRange| self.discarded.read().overlaps(range);
         for frame in frames {
             if !frame.ranges().iter().any(overlaps) {
@@ -125,12 +130,7 @@ impl Journal {
         let new: Vec<NewFrame<'_>> = frames
             .iter()
             .map(|frame| NewFrame {
-                row: FrameRow {
-                    committed_at: now,
-                    kinds: frame.kinds(),
-                    bytes: frame.bytes().len() as u64,
-                    ranges: frame.ranges().to_vec(),
-                },
+                row: FrameRow::of(frame, now),
                 bytes: frame.bytes(),
                 verdict_keys: frame.verdict_keys(),
             })
@@ -207,7 +207,10 @@ impl Journal {
         if self.is_discarded(shard, lsn) {
             return Ok(None);
         }
-        for slice in self.held_slices().iter().rev() {
+        // The range of an inherited frame may enclose records that the journal had before it.
+        let inherited = std::iter::once_with(|| self.inherited.read().slices.clone());
+        let own = self.held_slices().into_iter().rev();
+        for slice in own.chain(inherited.flatten()) {
             let found = slice.locate(shard, lsn);
             if let Some(id) = found.map_err(|error| error.during("locate a record"))? {
                 return Ok(Some(id));
@@ -216,7 +219,7 @@ impl Journal {
         Ok(None)
     }
 
-    /// The first record of a shard from `lsn` on that the journal has, and its frame; `None` when there is none.
+    /// The first record of a shard from `lsn` on that this node has committed, and its frame; `None` when there is none.
     ///
     /// # Errors
     /// [`JournalError::Disk`] when the store cannot be read.
@@ -237,7 +240,7 @@ impl Journal {
         Ok(first)
     }
 
-    /// The last record of a shard up to `lsn` that the journal has; `None` when there is none.
+    /// The last record of a shard up to `lsn` that this node has committed; `None` when there is none.
     ///
     /// # Errors
     /// [`JournalError::Disk`] when the store cannot be read.
@@ -364,10 +367,11 @@ impl Journal {
         Ok(frame)
     }
 
-    /// The frames after `after` (all, when `None`) in order, at most 65,536: those that were committed and not
-    /// trimmed, readable or not.
+    /// The frames after `after` (all, when `None`) in order, at most 65,536: those that this node has committed
+    /// and not trimmed, readable or not.
     #[must_use]
     pub fn frames_after(&self, after: Option<FrameId>) -> Vec<FrameId> {
+        let after = after.filter(|id| !id.is_inherited());
         let start = after.map_or(0, |id| id.0.saturating_add(1));
         let slices = self.slices.read();
         let ids = slices.iter().flat_map(|slice| {
@@ -380,13 +384,12 @@ impl Journal {
 
     /// The frames before `before` (all, when `None`), newest first, at most 65,536.
     pub(crate) fn frames_before(&self, before: Option<FrameId>) -> Vec<FrameId> {
-        let end = before.map_or(u64::MAX, |id| id.0);
-        let slices = self.slices.read();
+        let slices = self.all_slices();
         let ids = slices.iter().rev().flat_map(|slice| {
             let state = slice.state.read();
-            let first = state.first_sequence;
-            let after = state.last_sequence().map_or(first, |last| last + 1);
-            (first..after.min(end).max(first)).rev()
+            let first = FrameId(state.first_sequence);
+            let end = FrameId(first.0 + u64::from(state.frames));
+            (first.0..before.map_or(end, |before| before.clamp(first, end)).0).rev()
         });
         ids.take(MAX_FRAME_IDS).map(FrameId).collect()
     }
@@ -394,15 +397,19 @@ impl Journal {
     /// The slice that contains a frame.
     pub(crate) fn slice_of(&self, id: FrameId) -> Option<Arc<Slice>> {
         // A newly opened slice has no frame yet and therefore no place in the order of sequences.
-        let slices = self.slices.read();
-        let holder = slices
-            .iter()
-            .rev()
-            .find(|slice| slice.state.read().contains(id.0));
-        holder.map(Arc::clone)
+        let find = |slices: &[Arc<Slice>]| {
+            let mut newest_first = slices.iter().rev();
+            let holder = newest_first.find(|slice| slice.state.read().contains(id.0));
+            holder.map(Arc::clone)
+        };
+        if id.is_inherited() {
+            find(&self.inherited.read().slices)
+        } else {
+            find(&self.slices.read())
+        }
     }
 
-    /// The slices that contain frames, oldest first.
+    /// The slices with the frames that this node has committed, oldest first.
     #[must_use]
     pub fn slices(&self) -> Vec<SliceInfo> {
         let slices = self.held_slices();
@@ -431,7 +438,7 @@ impl Journal {
     #[must_use]
     pub fn bytes_on_disk(&self) -> u64 {
         let spare = self.writer.lock().spare.as_ref().map(Arc::clone);
-        let slices = self.held_slices();
+        let slices = self.all_slices();
         let slices = slices.iter().chain(&spare);
         let checkpoints = self.disk.allocated(&checkpoint::path(&self.dir));
         let slices: u64 = slices.map(|slice| self.allocated(slice)).sum();
@@ -441,7 +448,7 @@ impl Journal {
     /// Approximate memory use of the indexes over frames, verdicts and values, in bytes.
     #[must_use]
     pub fn index_memory_bytes(&self) -> usize {
-        let slices = self.slices.read();
+        let slices = self.all_slices();
         let slices = slices.iter().map(|slice| slice.index_memory_bytes());
         slices.sum::<usize>() + self.filters.lock().bytes()
     }
@@ -487,6 +494,13 @@ impl Journal {
     /// A snapshot of the slices; a trim does not invalidate it.
     pub(crate) fn held_slices(&self) -> Vec<Arc<Slice>> {
         self.slices.read().clone()
+    }
+
+    /// The same with the inherited slices, which come first.
+    pub(crate) fn all_slices(&self) -> Vec<Arc<Slice>> {
+        let mut slices = self.inherited.read().slices.clone();
+        slices.extend(self.held_slices());
+        slices
     }
 }
 

@@ -19,6 +19,7 @@ mod erasure;
 mod error;
 mod frame;
 mod horizon;
+mod inherited;
 #[allow(clippy::module_inception)] // the type of the same name is the module's main one
 mod journal;
 mod options;
@@ -43,6 +44,7 @@ pub use frame::filters::FoundFrame;
 pub use frame::scan::FrameScan;
 pub use frame::sent::SentFrame;
 pub use frame::{Frame, FrameSpan};
+pub use inherited::ExportedFrame;
 pub use journal::Journal;
 pub use options::JournalOptions;
 pub use record::{FrameId, LsnRange, RecordHead, RecordKind, SliceInfo};

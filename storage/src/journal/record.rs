@@ -73,8 +73,21 @@ pub struct RecordHead {
 }
 
 /// The sequence number of a frame on this node, ascending over all slices. It has no meaning on other nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FrameId(pub u64);
+
+/// Inherited frames have the highest bit set, and come first.
+impl Ord for FrameId {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.0.cast_signed().cmp(&other.0.cast_signed())
+    }
+}
+
+impl PartialOrd for FrameId {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// The records of one shard in a frame, or in a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +98,14 @@ pub struct LsnRange {
     pub first: Lsn,
     /// Highest number.
     pub last: Lsn,
+}
+
+impl LsnRange {
+    /// Whether the range has this record.
+    #[must_use]
+    pub fn contains(&self, head: &RecordHead) -> bool {
+        self.shard == head.shard && (self.first..=self.last).contains(&head.lsn)
+    }
 }
 
 /// Facts about a slice of the journal, for trimming and metrics.

@@ -84,6 +84,13 @@ impl Journal {
         bucket.0 < self.lost_before.load(Ordering::Relaxed)
     }
 
+    /// The time since which the journal has all dropped traces of its shards; 0 if it has never been trimmed.
+    #[must_use]
+    pub fn dropped_since(&self) -> UnixNanos {
+        let own = self.trimmed_before().min(self.complete_since());
+        own.max(self.inherited_since())
+    }
+
     /// An instant after which no committed frame was trimmed. Unlike [`Self::covered_since`], it includes a quiet time
     /// before the oldest frame, as far as this process has seen it.
     #[must_use]

@@ -1,5 +1,6 @@
 //! Maintenance outside of commits: creates the next slice in advance, seals slices and trims the journal.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -74,18 +75,36 @@ impl Journal {
     ) -> Result<Vec<SliceInfo>, JournalError> {
         let _upkeep = self.upkeep.lock();
         let mut bytes = self.bytes_on_disk();
-        let (mut trimmed, mut slices) = (Vec::new(), self.held_slices());
-        slices.pop();
-        for slice in slices {
-            let info = slice.info(self.allocated(&slice));
-            let needed = |shard: &super::record::LsnRange| shard.last >= needed_from(shard.shard);
-            let last_commit = self.corrected_last_commit(&slice, now);
-            let old = last_commit.plus(recovery_window_nanos) <= now;
-            if !info.closed || info.shards.iter().any(needed) || !(old || bytes > max_bytes) {
+        let (mut trimmed, mut own) = (Vec::new(), self.held_slices());
+        own.pop();
+        let is_needed = |slice: &Arc<Slice>| {
+            let state = slice.state.read();
+            let mut ranges = state.ranges.values();
+            !state.closed || ranges.any(|range| range.last >= needed_from(range.shard))
+        };
+        let aged = |slice: Arc<Slice>| (self.corrected_last_commit(&slice, now), slice);
+        let own = own.into_iter().take_while(|slice| !is_needed(slice));
+        let mut own = own.map(aged).peekable();
+        let mut inherited = self.inherited.read().slices.clone();
+        inherited.retain(|slice| !is_needed(slice));
+        let mut inherited = Vec::from_iter(inherited.into_iter().map(aged));
+        inherited.sort_by_key(|(last_commit, _)| Reverse(*last_commit));
+        loop {
+            let next_own = own.peek().map(|(last_commit, _)| *last_commit);
+            let older = inherited.pop_if(|(at, _)| next_own.is_none_or(|own| *at <= own));
+            let Some((last_commit, slice)) = older.or_else(|| own.next()) else {
+                break;
+            };
+            if last_commit.plus(recovery_window_nanos) > now && bytes <= max_bytes {
                 break;
             }
-            self.trimmed_until
-                .fetch_max(last_commit.0, Ordering::Relaxed);
+            let info = slice.info(self.allocated(&slice));
+            if FrameId(slice.id).is_inherited() {
+                self.note_inherited_since(last_commit)?;
+            } else {
+                self.trimmed_until
+                    .fetch_max(last_commit.0, Ordering::Relaxed);
+            }
             self.forget(&slice);
             self.remove(&slice)?;
             bytes = bytes.saturating_sub(info.allocated_bytes);
@@ -104,7 +123,7 @@ impl Journal {
         let slices = self.slices.read();
         let later = slices
             .iter()
-            .filter(|other| other.id > slice.id && other.state.read().frames > 0);
+            .filter(|other| FrameId(other.id) > FrameId(slice.id) && other.state.read().frames > 0);
         later
             .map(|other| other.state.read().first_commit)
             .fold(own, UnixNanos::min)
@@ -112,11 +131,11 @@ impl Journal {
 
     /// Removes the slice from the list: new readers do not find it, and current readers keep its file open.
     fn forget(&self, slice: &Arc<Slice>) {
-        let mut slices = self.slices.write();
-        slices.retain(|other| other.id != slice.id);
-        drop(slices);
+        let is_other = |other: &Arc<Slice>| other.id != slice.id;
+        self.slices.write().retain(is_other);
+        self.inherited.write().slices.retain(is_other);
         if let Some(last) = slice.state.read().last_sequence() {
-            self.cache.lock().retain(|id| id.0 > last);
+            self.cache.lock().retain(|id| *id > FrameId(last));
             self.filters.lock().remove_up_to(FrameId(last));
         }
     }

@@ -25,7 +25,7 @@ use spandrel_test_spans::{encoded, of_service, text};
 use self::answers::{edges_of, map_of, requests_of};
 use self::naive::naive;
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
-use crate::{EarlierPart, History, MissedDrop, Reach};
+use crate::{EarlierPart, History, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -160,13 +160,7 @@ impl CountingShard {
         shard.confirm();
         for (tenant, id) in shard.state.take_unchecked() {
             shard.step(|state, step, effects| {
-                state.checked(
-                    &tenant,
-                    id,
-                    (EarlierPart::None, MissedDrop::None),
-                    step,
-                    effects,
-                )
+                state.checked(&tenant, id, EarlierPart::None, step, effects)
             });
         }
         for request in shard.state.take_reopened() {

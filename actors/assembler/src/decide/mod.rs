@@ -11,16 +11,15 @@ use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{
-    CONTINUED_POLICY, PROMOTED_POLICY, RecallMark, Trigger, UNCHECKED_POLICY, Verdict,
-    VerdictRecord,
+    CONTINUED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
 };
 
 pub use self::promote::Promotion;
 use self::weights::promoted_probability;
-use super::continued::{Check, may_continue_drop, widen};
+use super::continued::{Check, widen};
 use super::counting::Ending;
 use super::entry::{Deciding, Entry, Kept, Phase};
-use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
+use super::state::{EarlierVerdict, Effects, ShardState, Step, Waited};
 use crate::limits::{ASSUMED_SPAN_BYTES, MAX_RELEASED_SPANS};
 
 impl ShardState {
@@ -34,6 +33,7 @@ impl ShardState {
                 paging: false,
                 build_locally: false,
                 stored: true,
+                is_fading: earlier.is_fading,
             })),
         }
     }
@@ -246,18 +246,10 @@ impl ShardState {
         }
     }
 
-    fn submit(&mut self, slot: u32, mut record: VerdictRecord, effects: &mut Effects) {
+    fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
         };
-        // Nobody asks again about a drop, so its mark makes searches and histories fetch the trace.
-        let was_doubted = entry
-            .dropped_by()
-            .is_some_and(|drop| drop.recall_mark().is_some());
-        let is_doubted = (entry.is_doubted || was_doubted) && record.verdict == Verdict::Drop;
-        if is_doubted || record.recall_mark().is_some() {
-            record = record.marked(is_doubted.then_some(RecallMark::Doubted));
-        }
         effects.verdicts.push(record.clone());
         let earlier = entry.dropped_by().cloned();
         self.set_phase(
@@ -338,14 +330,12 @@ impl ShardState {
     /// Adds the records of earlier spans to the entry: a kept trace needs them until it is in a block. The entry is
     /// partial if it has not seen all of these spans.
     fn add_earlier_references(&mut self, slot: u32, record: &VerdictRecord) {
-        let held_records = self.held_records;
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             let before = entry.memory_bytes();
-            let held = record.references.iter().copied();
-            let held: SmallVec<[Lsn; 4]> = held.filter(|lsn| held_records.contain(*lsn)).collect();
-            entry.partial |= record.policy == CONTINUED_POLICY
-                || held.iter().any(|lsn| !entry.references.contains(lsn));
-            held.iter().for_each(|&lsn| entry.add_reference(lsn));
+            let earlier = &record.references;
+            entry.partial |=
+                is_stored(record) || earlier.iter().any(|lsn| !entry.references.contains(lsn));
+            earlier.iter().for_each(|&lsn| entry.add_reference(lsn));
             self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         }
     }
@@ -356,8 +346,7 @@ impl ShardState {
             self.repeated_late_spans
                 .expire(step.now, self.first_reference());
         }
-        self.late_keeps.expire(step.now);
-        self.covered_since = step.decided.known_since(UnixNanos(0));
+        self.covered_since = step.decided.known_since();
         self.age_histories(step);
         self.release_slots();
         self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();
@@ -430,8 +419,6 @@ impl ShardState {
             entry.partial |= entry.span_count() < record.span_count
                 || entry.earliest() > record.start
                 || entry.end < record.end;
-            let is_doubted = entry.is_doubted
-                || (self.reopened.is_on && entry.dropped_by().is_some_and(may_continue_drop));
             let has_later_spans = entry
                 .references
                 .last()
@@ -447,15 +434,11 @@ impl ShardState {
                         || has_later_spans;
                     // During a replay, the records of a trace that was dropped first may be before the checkpoint.
                     self.add_earlier_references(slot, &record);
-                    if self.note_late_keep(&record, lsn, step.now) && step.decides {
-                        effects.recall.push(Recall(record.clone()));
-                    } else if is_doubted {
-                        self.doubted.push(Recall(record.clone()));
-                    }
                     self.set_phase(
                         slot,
                         Phase::Kept(Box::new(Kept {
-                            stored: record.policy == CONTINUED_POLICY,
+                            stored: is_stored(&record),
+                            is_fading: false,
                             record,
                             at: lsn,
                             ready: !waits || step.pressure > 1,
@@ -517,7 +500,6 @@ impl ShardState {
         let repeated = repeated.as_deref().filter(|drop| is_newer(drop)).cloned();
         let repeated = repeated.map(|record| EarlierVerdict {
             record,
-            is_here: true,
             is_fading: false,
         });
         let phase = match repeated.or(found) {
@@ -529,17 +511,12 @@ impl ShardState {
                 return self.remove(slot);
             }
             Some(earlier) => {
-                let mut late = None;
                 if let Some(entry) = self.slots[slot as usize].as_mut() {
                     entry.partial = true;
-                    late = entry.references.first().copied();
                 }
-                // Whoever repeats spans repeats their keep too. A recall that caused the next one might never end.
-                if !self.is_repeated_only(slot)
-                    && self.note_earlier_keep(late, &earlier, step.now)
-                    && step.decides
-                {
-                    effects.recall.push(Recall(earlier.record.clone()));
+                if earlier.record.verdict == Verdict::Keep && earlier.is_fading && step.decides {
+                    let keep = earlier.record.clone();
+                    effects.repeated.push(keep.without_references());
                 }
                 Self::late_phase(earlier)
             }
@@ -559,6 +536,11 @@ impl ShardState {
         self.reopened.note_entry((number, trace_id), true);
         self.insert(&tenant, entry)
     }
+}
+
+/// Whether blocks have the earlier spans of a trace when its keep arrives.
+fn is_stored(keep: &VerdictRecord) -> bool {
+    keep.policy == CONTINUED_POLICY || keep.references.is_empty()
 }
 
 /// Whether the late spans of a dropped trace must not wait for further ones. With its history, such an entry takes the memory

@@ -210,7 +210,6 @@ impl VerdictHistory for Traces {
         };
         PriorVerdict::Decided(Box::new(EarlierVerdict {
             record,
-            is_here: true,
             is_fading: false,
         }))
     }

@@ -188,7 +188,7 @@ mod tests {
             shard.commit();
             shard.confirm();
             let partial = shard.state.partial_traces(&tenant, Depth::Live);
-            assert_eq!(partial.traces.len(), named, "{second}");
+            assert_eq!(partial.len(), named, "{second}");
         }
     }
 

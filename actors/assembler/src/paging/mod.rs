@@ -214,7 +214,6 @@ impl ShardState {
             let Some(slot) = self.find(&paged.tenant, paged.trace_id) else {
                 continue;
             };
-            self.doubt_if_unchecked(slot);
             let Some(entry) = self.slots[slot as usize].as_mut() else {
                 continue;
             };

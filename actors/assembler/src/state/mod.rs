@@ -17,7 +17,6 @@ use super::collect::older_traces;
 use super::counting::{Arrival, Counting, Ending};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
-use super::late_keeps::LateKeeps;
 use super::paging::{PagingMarks, ReceiptTime};
 use super::reopened::Reopened;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -25,26 +24,7 @@ use super::symbols::Symbols;
 use crate::limits::SLOT_SURPLUS;
 
 pub(crate) use step::Waited;
-pub use step::{Applied, EarlierVerdict, Effects, PriorVerdict, Recall, Step, VerdictHistory};
-
-/// The records of the shard that this replica has received.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HeldRecords {
-    All,
-    /// None yet: the next record is the first one.
-    FromNext,
-    From(Lsn),
-}
-
-impl HeldRecords {
-    pub(crate) fn contain(self, lsn: Lsn) -> bool {
-        match self {
-            Self::All => true,
-            Self::FromNext => false,
-            Self::From(first) => lsn >= first,
-        }
-    }
-}
+pub use step::{Applied, EarlierVerdict, Effects, PriorVerdict, Step, VerdictHistory};
 
 #[derive(Debug, Clone, Copy)]
 pub struct ShardOptions {
@@ -66,11 +46,8 @@ pub struct ShardState {
     pub(crate) applied: Lsn,
     /// Lsn of the last record known to be committed. Keeps after it are not written to pages.
     pub(crate) committed: Lsn,
-    /// A replica that has joined lacks earlier records that verdicts refer to; a resync has repeated their spans for it.
-    pub(crate) held_records: HeldRecords,
     /// Dropped traces whose late spans a resync is repeating for joining replicas.
     pub(crate) repeated_late_spans: RepeatedLateSpans,
-    pub(crate) late_keeps: LateKeeps,
     pub(crate) slots: Vec<Option<Entry>>,
     pub(crate) paging_marks: PagingMarks,
     /// The lowest free slot is used first, so that the highest ones fall empty after a burst.
@@ -82,8 +59,6 @@ pub struct ShardState {
     pub(crate) reopened: Reopened,
     /// The traces to look for in blocks and archives.
     pub(crate) unchecked: Vec<(TenantId, TraceId)>,
-    /// The keeps of traces of which another node may have dropped earlier spans.
-    pub(crate) doubted: Vec<Recall>,
     /// At the last tick, the journal of this replica covered the time since then.
     pub(crate) covered_since: UnixNanos,
     pub(crate) flow_news: FlowNews,
@@ -108,9 +83,7 @@ impl ShardState {
             options,
             applied,
             committed: Lsn(u64::MAX),
-            held_records: HeldRecords::All,
             repeated_late_spans: RepeatedLateSpans::default(),
-            late_keeps: LateKeeps::default(),
             slots: Vec::new(),
             paging_marks: PagingMarks::default(),
             free: BinaryHeap::new(),
@@ -120,7 +93,6 @@ impl ShardState {
             counting: Counting::new(seed.rotate_left(34)),
             reopened: Reopened::new(seed.rotate_left(51)),
             unchecked: Vec::new(),
-            doubted: Vec::new(),
             covered_since: UnixNanos(u64::MAX),
             flow_news: FlowNews::default(),
             offers_seeds: false,
@@ -142,9 +114,6 @@ impl ShardState {
 
     /// Notes that the records up to `lsn` are applied, also those without spans.
     pub fn advance(&mut self, lsn: Lsn) {
-        if self.held_records == HeldRecords::FromNext {
-            self.held_records = HeldRecords::From(lsn);
-        }
         self.applied = self.applied.max(lsn);
     }
 
@@ -212,7 +181,6 @@ impl ShardState {
     pub fn low_water(&self) -> Lsn {
         let first = self.first_reference().into_iter();
         let first = first.chain(self.repeated_late_spans.low_water());
-        let first = first.chain(self.late_keeps.low_water());
         first.min().unwrap_or(self.applied.next())
     }
 
@@ -436,9 +404,6 @@ impl ShardState {
                     if repeated_only && is_dropped(&prior) {
                         continue;
                     }
-                    if !repeated_only && let PriorVerdict::Decided(earlier) = &prior {
-                        self.note_earlier_keep(None, earlier, step.now);
-                    }
                     let slot = self.open(tenant_number, trace_id, batch, prior, step, effects);
                     if let Some(entry) = self.slots[slot as usize].as_mut() {
                         entry.repeated_only = repeated_only;
@@ -526,7 +491,7 @@ impl ShardState {
         let kept = matches!(phase, Phase::Kept(_));
         let mut entry = Entry::new(trace_id, tenant_number, version, phase, step.now, bucket);
         entry.received_at = batch.received_at;
-        entry.known_since = step.decided.known_since(batch.received_at);
+        entry.known_since = step.decided.known_since();
         entry.partial = partial;
         entry.calls.is_continued =
             self.reopened.note_entry((tenant_number, trace_id), true) || entry.phase != Phase::Open;

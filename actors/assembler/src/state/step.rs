@@ -23,9 +23,6 @@ pub enum PriorVerdict {
 pub struct EarlierVerdict {
     /// The newest one.
     pub record: VerdictRecord,
-    /// False for a kept trace that is in no block of this node, because it was kept before the node joined the shard or
-    /// because a block is damaged.
-    pub is_here: bool,
     /// It is so old that other replicas may have deleted it from their journals.
     pub is_fading: bool,
 }
@@ -36,8 +33,8 @@ pub trait VerdictHistory {
     fn prior(&self, shard: ShardId, tenant: &TenantId, trace_id: TraceId, lsn: Lsn)
     -> PriorVerdict;
 
-    /// The time since which it knew all verdicts at the moment at which a span was received.
-    fn known_since(&self, _received: UnixNanos) -> UnixNanos {
+    /// The time since which it knows all verdicts.
+    fn known_since(&self) -> UnixNanos {
         UnixNanos(0)
     }
 }
@@ -84,11 +81,6 @@ impl Step<'_> {
     }
 }
 
-/// The keep of a trace that may have spans on other nodes which this node or other replicas lack. A replica that has joined
-/// since may not know it, and would wait for a verdict on the late spans forever.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Recall(pub VerdictRecord);
-
 /// Work that a step leaves to the caller.
 #[derive(Debug, Default, PartialEq)]
 pub struct Effects {
@@ -96,8 +88,9 @@ pub struct Effects {
     pub verdicts: Vec<VerdictRecord>,
     /// Traces to search for in the journal; then call [`super::ShardState::confirm`].
     pub confirm: Vec<(TenantId, TraceId)>,
-    /// Traces whose missing spans must be fetched from the nodes that have them.
-    pub recall: Vec<Recall>,
+    /// Keeps to repeat in the journal, because other replicas may have trimmed them. These replicas would wait forever for
+    /// a verdict on the late spans.
+    pub repeated: Vec<VerdictRecord>,
 }
 
 /// Counts of the spans that a step has applied.

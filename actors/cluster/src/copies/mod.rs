@@ -1,6 +1,7 @@
 //! Which older data this node copies from which holder. Pure.
 
 mod other_hour;
+pub(crate) mod recent;
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ pub struct CopyJob {
 }
 
 /// The holders of one term of a shard in a bucket.
-type Piece<'a> = (Bucket, HolderKey, &'a [NodeId]);
+pub(crate) type Piece<'a> = (Bucket, HolderKey, &'a [NodeId]);
 
 /// The inputs of the plan.
 #[derive(Clone, Copy)]
@@ -156,10 +157,22 @@ impl CopyPlanner<'_> {
     }
 
     fn lacking_on(&self, me: NodeId) -> impl Iterator<Item = Piece<'_>> {
-        self.under_replicated()
-            .filter(move |&(bucket, key, holders)| {
-                self.has_ended(key) && self.should_copy(me, bucket, key, holders)
-            })
+        let too_few = self.under_replicated();
+        let too_few = too_few
+            .filter(move |&(bucket, key, holders)| self.should_copy(me, bucket, key, holders));
+        let pieces = self.recent_lacking_on(me).into_iter().chain(too_few);
+        pieces.filter(|(_, key, _)| self.has_ended(*key))
+    }
+
+    /// The recent hours that a node lacks in the shards with which it is in sync; newest bucket first.
+    fn recent_lacking_on(&self, node: NodeId) -> Vec<Piece<'_>> {
+        let can_take = self.takers().any(|taker| taker == node);
+        let shards = self.state.shard_records();
+        let shards = shards.filter(|(_, record)| can_take && record.isr.contains(&node));
+        let pieces = shards.flat_map(|(shard, _)| recent::lacking(self.state, shard, node));
+        let mut pieces = Vec::from_iter(pieces);
+        pieces.sort_by_key(|(bucket, ..)| std::cmp::Reverse(*bucket));
+        pieces
     }
 
     /// How many (bucket, shard, term) node `me` has yet to copy, for either reason.
@@ -302,17 +315,7 @@ pub fn lacking(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
     planner.under_replicated().count()
 }
 
-/// Whether data with these holders has too few copies or zones, or would if the nodes that are down never came back.
-pub fn lacks_copy(state: &ClusterState, holders: &[NodeId]) -> bool {
-    let planner = CopyPlanner {
-        state,
-        lost: &down(state),
-        oldest: Bucket::default(),
-    };
-    planner.lacks_copy()(holders)
-}
-
-/// How many cells some node has yet to complete by [`CopyPlanner::next_cell_job`].
+/// How many cells some node has yet to complete, by [`CopyPlanner::next_cell_job`] or because they are recent.
 pub fn lacking_cells(state: &ClusterState) -> usize {
     let planner = CopyPlanner {
         state,
@@ -320,9 +323,13 @@ pub fn lacking_cells(state: &ClusterState) -> usize {
         oldest: Bucket::default(),
     };
     let cells = planner.split_cells();
-    cells
-        .filter(|cell| !planner.cell_takers(cell).is_empty())
-        .count()
+    let split = cells.filter(|cell| !planner.cell_takers(cell).is_empty());
+    let recent = state
+        .nodes
+        .keys()
+        .flat_map(|node| planner.recent_lacking_on(*node));
+    let pieces = split.flatten().chain(recent);
+    BTreeSet::from_iter(pieces.map(|(bucket, key, _)| (bucket, key.shard))).len()
 }
 
 /// How many buckets from `oldest` on lack copies, or would if the nodes that are down never came back.
@@ -396,7 +403,8 @@ mod tests {
         }
     }
 
-    /// Nodes 1 to 4, and shards in term 5 on nodes 1 and 2. `held` has the holders of term 4, by shard.
+    /// Nodes 1 to 4, and shards in term 5 on nodes 1 and 2. `held` has the holders of term 4, by shard, in an
+    /// hour that is no longer recent.
     fn state(states: &[NodeState], held: &[&[u64]]) -> ClusterState {
         let node = |state| NodeRecord {
             addresses: NodeAddresses::default(),
@@ -426,7 +434,7 @@ mod tests {
                 .zip(states.iter().map(|it| node(*it)))
                 .collect(),
             shard_map: vec![shard; 4],
-            holders: [(NOW, Arc::new(holders))].into(),
+            holders: [(NOW, Arc::new(holders)), (Bucket(11), Arc::default())].into(),
             ..ClusterState::default()
         }
     }

@@ -137,7 +137,7 @@ fn split_traces(
             .or_default()
             .push(number);
     }
-    let (known, mut split_traces) = (shared.storage.known_verdicts(), Vec::new());
+    let (may_continue, mut split_traces) = (shared.storage.may_continue(), Vec::new());
     let hour = write.bucket.start(shared.storage.bucket_nanos);
     let has_archives = !shared.cold.catalogue.hours().is_empty();
     let mut of_copies = match from {
@@ -156,7 +156,7 @@ fn split_traces(
                 let (compared, has_earlier) = (compared.get(&trace), continuing.contains(&trace));
                 (
                     compared,
-                    compared.is_some() || has_earlier || own().any(|own| known.may_continue(own)),
+                    compared.is_some() || has_earlier || own().any(&may_continue),
                     has_earlier,
                 )
             }

@@ -185,7 +185,7 @@ pub(super) fn gather(
             Err(error) => fail(&mut traces, &records, error),
         }
     }
-    log_lost_spans(&traces, &gone);
+    log_lost_spans(shared, &traces, &gone);
     traces
 }
 
@@ -263,18 +263,16 @@ fn copy_spans(
     }
 }
 
-/// Logs traces that have fewer spans than their verdict counted, if one of their records is gone. A replica that has
-/// joined lacks older records, but has others that repeat their spans, so none of these are lost. The dropped spans of an
-/// earlier term come with a recall, which logs its own failure.
-fn log_lost_spans(gathered: &[TraceWithSpans], gone: &BTreeSet<(ShardId, Lsn)>) {
+/// Logs traces that have fewer spans than their verdict counted, if one of their records is gone. A joining replica may not have
+/// inherited a record yet; it holds no data of that term, and copies the page from the nodes that do.
+fn log_lost_spans(shared: &Shared, gathered: &[TraceWithSpans], gone: &BTreeSet<(ShardId, Lsn)>) {
     if gone.is_empty() {
         return;
     }
     for one in gathered {
         let mut references = one.kept.references.iter();
-        let is_recalled =
-            |lsn: &Lsn| one.kept.record.follows_drop() && lsn.term() < one.kept.fragment.term();
-        let lacks = references.any(|lsn| gone.contains(&(one.shard, *lsn)) && !is_recalled(lsn));
+        let has_history = shared.storage.checkpoints.gap(one.shard).is_none();
+        let lacks = has_history && references.any(|lsn| gone.contains(&(one.shard, *lsn)));
         let counted = usize::try_from(one.kept.record.span_count).unwrap_or(0);
         if lacks && !one.kept.stored && !one.is_cut && one.spans.len() < counted {
             tracing::error!(

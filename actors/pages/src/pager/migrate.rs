@@ -75,7 +75,7 @@ async fn examine(
         }
         let mut tenants: BTreeMap<TenantId, Traces> = BTreeMap::new();
         for ((tenant, shard), summaries) in groups {
-            let divided = continued_elsewhere(cluster, (bucket, hour), &summaries).await;
+            let divided = continued_elsewhere(cluster, hour, &summaries).await;
             let traces = summaries
                 .iter()
                 .map(|one| ((shard, one.trace_id), divided.contains(&one.trace_id)));
@@ -96,23 +96,23 @@ async fn examine(
     Ok(shared.block(Stage::Index, note).await?)
 }
 
-/// The traces that were kept or begun before the hour of their block, unless this node has all earlier hours of their shard.
+/// The traces that were kept or begun before the hour of their block, unless this node has all hours of their shard.
 /// The summaries are of one tenant and shard. It waits for holders that are down.
 async fn continued_elsewhere(
     cluster: &dyn StoredTraces,
-    (bucket, hour): (Bucket, UnixNanos),
+    hour: UnixNanos,
     summaries: &[TraceSummary],
 ) -> BTreeSet<TraceId> {
     let (mut open, mut divided) = (Vec::from_iter(summaries), BTreeSet::new());
     while let Some(first) = open
         .first()
-        .filter(|one| cluster.lacks_hours(one.shard, bucket))
+        .filter(|one| cluster.last_lacking_hour(one.shard).is_some())
     {
         let ids = Vec::from_iter(open.iter().map(|one| one.trace_id));
         let parts = cluster
             .earlier_parts(&first.tenant, first.shard, &ids)
             .await;
-        for (own, (part, _)) in std::mem::take(&mut open).into_iter().zip(parts) {
+        for (own, part) in std::mem::take(&mut open).into_iter().zip(parts) {
             match part {
                 EarlierPart::Kept {
                     decided_at, extent, ..

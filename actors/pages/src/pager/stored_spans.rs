@@ -85,11 +85,11 @@ fn locate<'a>(
     arena: &SpanArena,
     gathered: &'a mut [TraceWithSpans],
 ) -> Result<Vec<Stored<'a>>, BlockError> {
-    let (mut traces, known) = (Vec::new(), shared.storage.known_verdicts());
+    let (mut traces, may_continue) = (Vec::new(), shared.storage.may_continue());
     for one in gathered {
         let (kept, key) = (&one.kept, (one.shard, one.kept.trace_id));
         let summary = kept.summary.as_ref();
-        let is_late = kept.has_earlier || summary.is_none_or(|it| known.may_continue(it));
+        let is_late = kept.has_earlier || summary.is_none_or(&may_continue);
         if !is_late && !has_copy(shared, &kept.tenant, kept.bucket, key)? {
             continue;
         }

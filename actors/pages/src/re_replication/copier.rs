@@ -18,13 +18,13 @@ use tokio::time::Instant;
 
 use super::copy::{ActiveCopy, Step};
 use super::lost_blocks::LostBlocks;
-use super::progress::Progress;
 use crate::anti_entropy::InventoryCache;
 use crate::error::TransferError;
 use crate::limits::{
     COPY_PATIENCE_MS, COPY_RETRY_MS, COPY_TICK_MS, LOST_AFTER_MS, MIN_COPIES_AT_ONCE,
 };
 use crate::moves::{Giver, Taker, Taking};
+use spandrel_runtime::Progress;
 
 pub(crate) enum CopierMessage {
     /// Continue the copies, and search for further ones.

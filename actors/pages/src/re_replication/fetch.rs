@@ -106,9 +106,8 @@ impl PartFetcher {
     }
 
     /// The share of the block's pages that it has passed, 0 to 1.
-    #[allow(clippy::cast_precision_loss)] // an estimate for people
     pub(crate) fn share(&self) -> f64 {
-        (self.pages_read as f64 / self.block_pages.max(1) as f64).min(1.0)
+        spandrel_runtime::Progress::share(self.pages_read, self.block_pages)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Copies stored data that has too few holders, because a node is lost or leaves, or because the cluster started with a
-//! single node.
+//! single node. Each in-sync replica also copies the recent hours of its shard.
 //!
 //! Data in blocks belongs to a bucket, a shard and a term. The nodes that should hold it fetch it. The plan is a pure
 //! function of the replicated settings (`copies` in the crate `cluster`), and each node follows its own part, nodes in
@@ -22,9 +22,7 @@
 mod copier;
 mod copy;
 mod fetch;
-mod flush_delay;
 mod lost_blocks;
-mod progress;
 mod server;
 
 pub(crate) use copier::{Copier, CopierArguments, CopierMessage};

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use ractor::ActorRef;
-use spandrel_cluster::copies;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, TraceId};
@@ -22,10 +21,8 @@ use spandrel_storage::block::{BlockExport, PagePlace};
 use spandrel_storage::page::FragmentHead;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::flush_delay::FlushDelay;
 use crate::limits::{
-    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, COPY_QUIET_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE,
-    PAGES_PIECE_BYTES,
+    COPY_CREDIT_BYTES, COPY_DEADLINE_MS, INVENTORY_TRACES, MIN_COPIES_AT_ONCE, PAGES_PIECE_BYTES,
 };
 use crate::pager::PagerMessage;
 
@@ -39,7 +36,6 @@ pub(crate) struct CopyServer {
     running: Arc<Semaphore>,
     /// The part that each node is fetching, so that it is built once for all its pieces.
     parts: Arc<Mutex<BTreeMap<NodeId, (PartSelection, Part)>>>,
-    flush_delay: Arc<Mutex<FlushDelay>>,
 }
 
 /// Selects a part.
@@ -123,7 +119,6 @@ impl CopyServer {
             cluster,
             running: Arc::new(Semaphore::new(most)),
             parts: Arc::default(),
-            flush_delay: Arc::default(),
         }
     }
 
@@ -197,7 +192,6 @@ impl CopyServer {
         let state = Arc::clone(&*state.map_err(|_| "the node is stopping")?);
         let me = self.shared.node;
         let mut last_terms: BTreeMap<ShardId, Term> = BTreeMap::new();
-        let mut lacks_copy = false;
         for key in keys {
             let records = state.holders.get(&bucket);
             let holders = records.and_then(|records| records.get(key));
@@ -207,7 +201,6 @@ impl CopyServer {
                     key.shard.0, key.term.0
                 ));
             }
-            lacks_copy |= holders.is_some_and(|holders| copies::lacks_copy(&state, holders));
             // Incomplete data is copied only if no other node has the data.
             let mut others = holders.into_iter().flatten().filter(|node| **node != me);
             if has_lost_records && others.any(|node| state.nodes.contains_key(node)) {
@@ -227,15 +220,14 @@ impl CopyServer {
             let Some(assembler) = self.shards.get(usize::from(shard.0)) else {
                 return Err("no such shard".to_owned());
             };
-            let (reply, settled) = oneshot::channel();
-            let sent = assembler.cast(AssemblerMessage::Settled(bucket, term, reply));
-            sent.map_err(|_| "the node is stopping")?;
-            if !settled.await.map_err(|_| "the node is stopping")? {
-                self.flush_pager(&state, lacks_copy);
-                return Err(format!(
-                    "kept traces of shard {} are not in a page yet",
-                    shard.0
-                ));
+            if !is_settled(assembler, bucket, term).await? {
+                self.flush_pager(&state).await;
+                if !is_settled(assembler, bucket, term).await? {
+                    return Err(format!(
+                        "kept traces of shard {} are not in a page yet",
+                        shard.0
+                    ));
+                }
             }
         }
         Ok(())
@@ -243,16 +235,14 @@ impl CopyServer {
 
     /// Flushes the pager, because the requesting node should not wait until pages are full. Not under high pressure: then
     /// all kept traces are written soon anyway, and flushing small ones would use resources that this node lacks. A node that
-    /// leaves the cluster always flushes. While spans arrive, data that lacks no copy waits for the [`FlushDelay`].
-    fn flush_pager(&self, state: &ClusterState, lacks_copy: bool) {
+    /// leaves the cluster always flushes.
+    async fn flush_pager(&self, state: &ClusterState) {
         let record = state.nodes.get(&self.shared.node);
         let leaves = record.is_some_and(|record| record.state == NodeState::Draining);
-        let is_due = self.flush_delay.lock().has_passed(state.epoch)
-            || lacks_copy
-            || self.shared.scans.quiet_for() >= Duration::from_millis(COPY_QUIET_MS);
-        if leaves || (is_due && self.shared.pressure.level() < 2) {
-            let (reply, _) = oneshot::channel();
+        if leaves || self.shared.pressure.level() < 2 {
+            let (reply, flushed) = oneshot::channel();
             let _ = self.pager.cast(PagerMessage::Flush(reply));
+            let _ = flushed.await;
         }
     }
 
@@ -277,6 +267,17 @@ impl CopyServer {
         }
         Ok(part)
     }
+}
+
+/// Whether the block of a bucket has all that the records up to a term have added to it.
+async fn is_settled(
+    assembler: &ActorRef<AssemblerMessage>,
+    bucket: Bucket,
+    term: Term,
+) -> Result<bool, &'static str> {
+    let (reply, settled) = oneshot::channel();
+    let _ = assembler.cast(AssemblerMessage::Settled(bucket, term, reply));
+    settled.await.map_err(|_| "the node is stopping")
 }
 
 /// Reads the traces of a request.

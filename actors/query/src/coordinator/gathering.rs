@@ -49,17 +49,11 @@ impl<Sums> Counted<Sums> {
     /// Adds what the fetches of divided traces have read and left out.
     pub(crate) fn add_fetched(&mut self, fetched: Receipt) {
         add_missing(&mut self.receipt.missing, fetched.missing);
-        self.receipt.may_lack_drops |= fetched.may_lack_drops;
         let reads = self.receipt.cold.into_iter().chain(fetched.cold);
         self.receipt.cold = reads.reduce(ColdReads::plus);
     }
 
     fn add<Q: CellQuery<Value = Sums>>(&mut self, mut part: Part<Sums>) -> Result<(), PortError> {
-        self.lacking.extend(
-            part.receipt
-                .missing
-                .extract_if(.., |one| one.reason == Gap::EarlierDrops.to_string()),
-        );
         part.receipt.missing.extend(part.damage);
         self.receipt.add(part.receipt);
         self.editions.insert(part.edition);

@@ -1,7 +1,6 @@
 //! Asks all places that hold the data of a query whose results merge by their ids: the nodes, and then the archives, so that
 //! a trace that moves meanwhile is not missed.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use spandrel_model::error::PortError;
@@ -13,7 +12,7 @@ use tokio::time::Instant;
 use super::Coordinator;
 use super::peer::{ClusterQuery, PeerError};
 use super::scatter::scatter;
-use crate::coverage::{Gap, Part, Times, missing_part};
+use crate::coverage::{Part, Times, missing_part};
 use crate::limits::COLD_BESIDE_HOT_MS;
 use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope};
 use crate::store::Share;
@@ -76,11 +75,6 @@ impl Holders {
         }
     }
 
-    /// From now on it also asks the nodes that may have dropped traces of earlier terms.
-    pub(crate) fn include_drops(&mut self) {
-        self.choice = HolderChoice::OfDrops(self.coordinator.local().window());
-    }
-
     pub(crate) async fn ask<Q: ClusterQuery>(
         &mut self,
         query: &Q,
@@ -95,7 +89,6 @@ impl Holders {
             Some(part) => self.ask_alone(query, part, deadline).await,
             None => scatter(&scope, &mut self.status, deadline, (coordinator, query)).await,
         };
-        self.excuse_earlier_drops(&mut scattered.replies);
         if self.shard.is_some() {
             deadline = deadline.max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
         }
@@ -186,37 +179,6 @@ impl Holders {
         scattered
     }
 
-    /// The former holders that have not answered for a shard.
-    pub(crate) fn unasked(&self, shard: ShardId) -> BTreeSet<NodeId> {
-        let has_answered = |node: &NodeId| {
-            self.status
-                .answered
-                .get(node)
-                .is_some_and(|part| part.stored.contains(shard))
-        };
-        self.former_holders(shard)
-            .into_iter()
-            .filter(|node| !has_answered(node))
-            .collect()
-    }
-
-    /// The nodes that may have dropped traces of a shard's ended terms.
-    pub(crate) fn former_holders(&self, shard: ShardId) -> Vec<NodeId> {
-        let state = self.coordinator.state();
-        let is_scattered = self
-            .coordinator
-            .local()
-            .window()
-            .scattered(&state)
-            .contains(shard);
-        state
-            .nodes
-            .keys()
-            .copied()
-            .filter(|_| is_scattered)
-            .collect()
-    }
-
     /// The shards with an hour, from `first` on, that only silent or failed nodes hold.
     pub(crate) fn unreached_shards(&self, first: Bucket) -> ShardSet {
         let (state, status) = (self.coordinator.state(), &self.status);
@@ -231,40 +193,5 @@ impl Holders {
         let unreached =
             records.filter(|(_, holders)| !holders.is_empty() && holders.iter().all(is_unreached));
         unreached.map(|(key, _)| key.shard).collect()
-    }
-
-    /// Whether some node has left the cluster, and has taken its journal with it.
-    pub(crate) fn has_lost_a_member(&self) -> bool {
-        let state = self.coordinator.state();
-        state.next_node > state.nodes.len() as u64 + 1
-    }
-
-    /// A node's lack of earlier drops does not matter if another one has them all, or if every journal was read.
-    fn excuse_earlier_drops<A>(&self, replies: &mut [Reply<A>]) {
-        if self.choice == HolderChoice::One {
-            return;
-        }
-        let (reason, mut whole) = (Gap::EarlierDrops.to_string(), ShardSet::default());
-        for (reply, part) in replies
-            .iter()
-            .filter_map(|reply| Some((reply, reply.part.as_ref()?)))
-        {
-            let lacking = reply
-                .receipt
-                .missing
-                .iter()
-                .filter(|one| one.reason == reason)
-                .flat_map(|one| &one.shards);
-            whole.extend(&part.stored.without(&lacking.copied().collect()));
-        }
-        let is_all_read = |shard| self.unasked(shard).is_empty() && !self.has_lost_a_member();
-        for reply in replies {
-            reply.receipt.missing.retain_mut(|part| {
-                part.shards.retain(|shard| {
-                    part.reason != reason || !(whole.contains(*shard) || is_all_read(*shard))
-                });
-                part.reason != reason || !part.shards.is_empty()
-            });
-        }
     }
 }

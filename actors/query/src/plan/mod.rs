@@ -40,20 +40,13 @@ pub(crate) struct QueryScope<'a> {
     pub(crate) holders: HolderChoice,
 }
 
-/// The holders that are asked. Only nodes that were in sync at the time have the spans of a dropped trace; nodes that copied
-/// the kept data later do not.
+/// The holders that are asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HolderChoice {
     /// One for each piece of data.
     One,
-    /// Also all nodes, for the shards with a term that has ended in the window.
-    OfDrops(Window),
     /// All that can be reached.
     All,
-}
-
-pub(crate) fn has_ended(state: &ClusterState, shard: ShardId, term: Term) -> bool {
-    state.shard(shard).is_some_and(|shard| term < shard.term)
 }
 
 /// The hours of shards, from `first` on, of which a node does not hold every term. One may come several times.
@@ -99,51 +92,6 @@ pub(crate) fn split_shards(state: &ClusterState, first: Bucket) -> ShardSet {
         .flat_map(ShardSet::iter)
         .filter(is_split)
         .collect()
-}
-
-/// The buckets of the recovery window.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Window {
-    pub(crate) first: Bucket,
-    /// Some have moved to the cold tier, so their terms are no longer recorded.
-    pub(crate) has_moved: bool,
-}
-
-impl Window {
-    /// Its ended terms, each with its holders. The term 0 stands for those that are not recorded.
-    pub(crate) fn ended_terms(
-        self,
-        state: &ClusterState,
-    ) -> impl Iterator<Item = (HolderKey, &[NodeId])> {
-        let records = state
-            .holders
-            .range(self.first..)
-            .flat_map(|(_, records)| records.iter());
-        let ended = records.filter(|(key, _)| has_ended(state, key.shard, key.term));
-        let unknown = (0..)
-            .map(ShardId)
-            .take(if self.has_moved && state.nodes.len() > 1 {
-                state.shard_map.len()
-            } else {
-                0
-            });
-        ended
-            .map(|(key, holders)| (*key, &holders[..]))
-            .chain(unknown.map(|shard| {
-                (
-                    HolderKey {
-                        shard,
-                        term: Term(0),
-                    },
-                    &[][..],
-                )
-            }))
-    }
-
-    /// The shards whose dropped traces any node may have. A node keeps its journal when it ceases to be a holder.
-    pub(crate) fn scattered(self, state: &ClusterState) -> ShardSet {
-        self.ended_terms(state).map(|(key, _)| key.shard).collect()
-    }
 }
 
 /// The state of the nodes during a query.
@@ -238,7 +186,9 @@ impl ScatterPlan {
         planner.live(&mut plan);
         let open = planner.stored(&mut plan);
         planner.cover(open, &mut plan);
-        planner.add_every_holder(&mut plan);
+        if scope.holders == HolderChoice::All {
+            planner.add_every_holder(&mut plan);
+        }
         plan
     }
 
@@ -335,39 +285,12 @@ impl Planner<'_> {
     /// Adds the holders that the plan does not need. If one of them does not answer, no harm is done as long as another
     /// one does.
     fn add_every_holder(&self, plan: &mut ScatterPlan) {
-        let (scope, state) = (self.scope, self.scope.state);
-        let mut ask = |node, shard, worst| {
-            if self
-                .status
-                .rank(scope, node, shard)
-                .is_some_and(|rank| rank <= worst)
-            {
-                plan.ask_stored(node, shard);
-            }
-        };
-        match scope.holders {
-            HolderChoice::One => {}
-            HolderChoice::OfDrops(window) => {
-                for shard in window
-                    .scattered(state)
-                    .iter()
-                    .filter(|shard| scope.shard.is_none_or(|only| only == *shard))
-                {
-                    state
-                        .nodes
-                        .keys()
-                        .for_each(|node| ask(*node, shard, Rank::Good));
-                }
-            }
-            HolderChoice::All => {
-                for (key, holders) in state
-                    .holders
-                    .range(scope.first_bucket()..)
-                    .flat_map(|(_, records)| records.range(self.keys()))
-                {
-                    holders
-                        .iter()
-                        .for_each(|node| ask(*node, key.shard, Rank::Silent));
+        let buckets = self.scope.state.holders.range(self.scope.first_bucket()..);
+        for (key, holders) in buckets.flat_map(|(_, records)| records.range(self.keys())) {
+            for node in holders {
+                let rank = self.status.rank(self.scope, *node, key.shard);
+                if rank.is_some_and(|rank| rank <= Rank::Silent) {
+                    plan.ask_stored(*node, key.shard);
                 }
             }
         }

@@ -210,7 +210,6 @@ fn receipts() -> impl Strategy<Value = Receipt> {
         dropped_since: UnixNanos(numbers[5]),
         cold: None,
         store_unchecked: false,
-        may_lack_drops: false,
     })
 }
 
@@ -358,7 +357,7 @@ proptest! {
         bytes in vec(any::<u8>(), 0..9),
     ) {
         let extent = times.map(|(start, end)| TraceExtent { start: UnixNanos(start), end: UnixNanos(end) });
-        let found = OpenedTrace::Found(OpenedPart { head: TraceHead { is_in_doubt: true, may_miss_drop: true, state: TraceState::Kept, decision: decision.clone(), span_count, extent, probability },
+        let found = OpenedTrace::Found(OpenedPart { head: TraceHead { is_in_doubt: true, state: TraceState::Kept, decision: decision.clone(), span_count, extent, probability },
             missing,
             first: TracePiece { bytes: bytes.into(), goes_on: false, last: reader == 0 },
             reader,

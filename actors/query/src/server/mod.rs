@@ -50,7 +50,7 @@ use crate::message::{
 };
 use crate::paid;
 use crate::plan::NodePart;
-use crate::store::{BLOCK_REMOVED, CORRUPT_BLOCK, ONLY_IN_BLOCKS, QueryPort, Reading, Share};
+use crate::store::{BLOCK_REMOVED, CORRUPT_BLOCK, QueryPort, Reading, Share};
 
 /// The handler of [`PeerService::Query`]. Cheap to clone.
 #[derive(Clone)]
@@ -246,7 +246,6 @@ impl QueryServer {
                 let among = StoredAmong {
                     tenant: &tenant,
                     traces: &decode_ids(&asked.ids)?,
-                    drops_up_to: asked.drops_up_to.map(Lsn),
                 };
                 let stored = self
                     .local
@@ -257,15 +256,7 @@ impl QueryServer {
                     )
                     .await?;
                 Answer::Stored(wire::StoredAnswer {
-                    ids: encode_ids(&stored.value.stored),
-                    dropped: encode_ids(&stored.value.dropped),
-                    lacking_terms: stored
-                        .value
-                        .lacking_terms
-                        .iter()
-                        .flatten()
-                        .map(|term| term.0)
-                        .collect(),
+                    ids: encode_ids(&stored.value),
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }
@@ -385,7 +376,7 @@ impl QueryServer {
         let (mut chunks, has_skipped) = Chunks::open_past_damage(found.reader).await?;
         let first = chunks.next().await?;
         if has_skipped && first.bytes.is_empty() {
-            let message = format!("a page of this trace {ONLY_IN_BLOCKS}");
+            let message = "a page of this trace cannot be opened: run `spandrel node repair`";
             return Err(PortError::new(ErrorClass::Corrupt, CORRUPT_BLOCK, message));
         }
         let skipped = has_skipped.then(|| missing_in(shard, self.node, Gap::Damaged));

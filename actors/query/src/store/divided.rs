@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::PartialTraces;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
-use spandrel_model::verdict::{Trigger, Verdict};
+use spandrel_assembler::PartialTrace;
+use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
 
 use super::Store;
-use super::live::dropped::visit_verdicts;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
 use crate::limits::MAX_CONTINUED_TRACES;
@@ -23,7 +21,6 @@ pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
 /// Selects the divided traces that a query needs.
 #[derive(Clone, Copy)]
 pub(crate) struct WantedDivided {
-    pub(crate) include_dropped: bool,
     /// The end of the range in which new spans are looked up first.
     pub(crate) checked_to: UnixNanos,
     /// A series reads blocks in place of their archives.
@@ -59,14 +56,6 @@ impl Store {
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
         let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
         let live = self.ask_shards(&self.shards(), ask).await?;
-        for (shard, partial) in &live {
-            let matters = |at| at >= *self.starts.start() && self.port.is_within_window(at);
-            if partial.overflowed_at.is_some_and(matters) {
-                self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
-            }
-            let doubted_at = partial.doubted_at.max(partial.unheard_at);
-            self.coverage.lock().may_lack_drops |= doubted_at.is_some_and(matters);
-        }
         let split = if wanted.is_of_series {
             self.traces_of_split_shards(wanted.checked_to).await?
         } else {
@@ -78,9 +67,6 @@ impl Store {
             naming.add_stored()?;
             for (trace_id, start) in split {
                 naming.add(trace_id, start);
-            }
-            if wanted.include_dropped {
-                naming.add_dropped()?;
             }
             Ok(naming.found)
         })
@@ -148,20 +134,11 @@ impl<'a> Naming<'a> {
         *known = latest_start.min(*known);
     }
 
-    fn add_live(&mut self, live: &[(ShardId, PartialTraces)]) -> Result<(), Gap> {
-        let (mut all, is_any_down) = (Vec::new(), self.store.port.is_any_node_down());
-        for (shard, partial) in live {
-            for trace in &partial.traces {
-                let is_elsewhere = match trace.dropped_from {
-                    Some(first) => self.store.is_elsewhere(*shard, first),
-                    None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
-                };
-                if trace.is_dropped && !self.wanted.include_dropped {
-                    // Its late spans may get it kept, and that decision waits for the earlier ones.
-                    self.store.coverage.lock().may_lack_drops |= is_elsewhere && is_any_down;
-                    continue;
-                }
-                if is_elsewhere || trace.has_missed_drop {
+    fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
+        let mut all = Vec::new();
+        for (shard, traces) in live {
+            for trace in traces {
+                if self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)) {
                     self.add(trace.trace_id, trace.start);
                 }
                 all.push(((*shard, trace.trace_id), trace.start));
@@ -242,40 +219,6 @@ impl<'a> Naming<'a> {
             {
                 self.add(key.1, latest.into_iter().fold(*start, UnixNanos::min));
             }
-        }
-        Ok(())
-    }
-
-    /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard. A
-    /// primary may not have known of these, if a node was down.
-    fn add_dropped(&mut self) -> Result<(), Fault> {
-        let store = self.store;
-        let has_peers = store.port.cluster.borrow().nodes.len() > 1;
-        let lacking = store.port.lacking_drops();
-        let lacking = lacking
-            .iter()
-            .filter(|shard| has_peers && store.share.part.stored.contains(*shard));
-        let shards = BTreeMap::from_iter(lacking.map(|shard| (shard, Lsn(u64::MAX))));
-        let mut frames = store.shared.storage.journal.walk_drops_back();
-        while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
-            store.check_time()?;
-            visit_verdicts(store, frame, &shards, |head, verdict| {
-                let is_divided = |first| {
-                    verdict.recall_mark().is_some()
-                        || (verdict.trigger == Trigger::LateSpan
-                            && store.is_elsewhere(head.shard, first))
-                };
-                if verdict.verdict == Verdict::Drop
-                    && verdict.tenant == store.tenant
-                    && verdict.end >= *store.starts.start()
-                    && let Some((first, last)) =
-                        verdict.references.first().zip(verdict.references.last())
-                    && is_divided(*first)
-                    && store.has_record(head.shard, *last)
-                {
-                    self.add(verdict.trace_id, verdict.start);
-                }
-            })?;
         }
         Ok(())
     }

@@ -61,16 +61,13 @@ pub(crate) use self::port::CORRUPT_BLOCK;
 pub(crate) use self::scan::{Effort, Scanned, SpanSelection, SpanSink, Weights, sums_know};
 pub(crate) use self::task::{Task, stoppable};
 pub(crate) use self::traces::first_keep::FirstKeep;
-pub(crate) use self::traces::lookup::{
-    FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart, unknown_since,
-};
+pub(crate) use self::traces::lookup::{FoundPart, TraceHead, TracePart, unknown_since};
 pub(crate) use self::traces::pieces::PieceWriter;
 pub(crate) use self::traces::reader::BLOCK_REMOVED;
 pub(crate) use self::traces::summaries::Described;
 pub(crate) use self::traces::whole::{WholeReader, WholeTrace};
 pub(crate) use self::traces::{Located, Needs, loaded_together};
 
-pub use self::live::served::ServedTerms;
 pub use self::port::QueryPort;
 
 /// The work of one kind of query on a store.

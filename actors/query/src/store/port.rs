@@ -19,16 +19,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::archives::{Archives, edition};
-use super::{Reading, ServedTerms, Share, Store};
+use super::{Reading, Share, Store};
 use crate::coverage::{Gap, Part, Times};
 use crate::limits::READ_ATTEMPTS;
-use crate::plan::Window;
 
 /// Answers queries from the data of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct QueryPort {
     pub cluster: watch::Receiver<Arc<ClusterState>>,
-    pub served: ServedTerms,
     pub shared: Arc<Shared>,
     pub shards: Arc<[ActorRef<AssemblerMessage>]>,
 }
@@ -114,14 +112,6 @@ impl QueryPort {
     /// The number of shards in the cluster.
     pub(crate) fn shard_count(&self) -> u16 {
         self.shared.storage.router.shards()
-    }
-
-    pub(crate) fn window(&self) -> Window {
-        let first = Bucket::containing(self.shared.window_start(), self.bucket_nanos());
-        Window {
-            first,
-            has_moved: first < self.cold_settings().moved_before(),
-        }
     }
 
     /// Whether the journals still have the records of that time, unless they have grown too large.

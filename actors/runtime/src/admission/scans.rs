@@ -73,11 +73,6 @@ impl Scans {
         *self.ingest_until.lock() <= Instant::now() + Duration::from_millis(IDLE_INGEST_BURST_MS)
     }
 
-    /// The time since ingest last had work.
-    pub fn quiet_for(&self) -> Duration {
-        self.ingest_until.lock().elapsed()
-    }
-
     /// A turn on a core that ingest leaves idle, if there is one. It needs no place, because nobody waits for it.
     pub fn spare_turn(&self) -> Option<ScanPermit> {
         let permit = self

@@ -2,8 +2,8 @@
 
 use spandrel_assembler::{
     Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, History, KeptTrace, Linking,
-    LiveNames, LiveTrace, MemoryHits, MissedDrop, PagedTrace, PagingScope, PartialTraces,
-    Promotion, Reopen, ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
+    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, PartialTrace, Promotion, Reopen,
+    ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
@@ -54,19 +54,15 @@ impl CheckedDrop {
 pub enum AssemblerMessage {
     /// An actor that the assembler calls has started.
     Connected,
-    /// A recall has ended. If it failed: how many tries are left.
-    RecallEnded(Option<u32>),
-    /// Appends the spans of a dropped trace that other nodes have. The response says whether there were any.
-    Recall((TenantId, TraceId), oneshot::Sender<bool>),
+    /// The journal has inherited the shard's history. The response follows once the entries are being looked up in it.
+    Inherited(oneshot::Sender<()>),
     Committed(Vec<ShardCommit>),
     /// All records up to this one are committed, including replayed ones.
     CommittedUpTo(Lsn),
     /// A batch of lookups in the journal has ended.
     LookedUp(Box<LookedUp>),
     /// A batch of traces that may continue stored ones was looked up in blocks and archives.
-    Checked(Vec<(TenantId, TraceId, (EarlierPart, MissedDrop))>),
-    /// The other nodes were asked whether they have dropped earlier spans of these kept traces.
-    DoubtsAnswered(Vec<((TenantId, TraceId), MissedDrop)>),
+    Checked(Vec<(TenantId, TraceId, EarlierPart)>),
     /// Looks up the traces of a tenant in a range that may continue stored ones, without waiting until they are idle.
     CheckNow(TenantId, (UnixNanos, UnixNanos), oneshot::Sender<()>),
     /// The earlier spans of some reopened traces were read.
@@ -109,7 +105,7 @@ pub enum AssemblerMessage {
         oneshot::Sender<Vec<LiveTrace>>,
     ),
     /// The traces whose entries lack earlier spans.
-    PartialTraces(TenantId, Depth, oneshot::Sender<PartialTraces>),
+    PartialTraces(TenantId, Depth, oneshot::Sender<Vec<PartialTrace>>),
     /// Lists the oldest kept traces that wait for a page.
     KeptBacklog(PagingScope, oneshot::Sender<(Vec<(UnixNanos, u64)>, bool)>),
     /// Removes the traces that wait for a page and received their last span before this time.

@@ -24,6 +24,8 @@ pub struct CopyProgress {
     pub buckets_being_copied: Mutex<BTreeSet<Bucket>>,
     /// The repair or the move that these copies are a part of.
     pub copying: Mutex<Option<Copying>>,
+    /// The copy of the history of shards that this node joins.
+    pub inheriting: Mutex<Option<Copying>>,
 }
 
 impl CopyProgress {

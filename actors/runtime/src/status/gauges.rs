@@ -18,8 +18,6 @@ pub struct Gauges {
     /// Credit in bytes that each shard holds for its entries, and the memory that they take.
     pub entry_credit: Vec<AtomicU64>,
     pub entry_bytes: Vec<AtomicU64>,
-    /// Traces whose earlier spans are being fetched.
-    pub recalls: Vec<AtomicU64>,
     /// Traces with late spans that wait for their history or a lookup.
     pub late_traces: Vec<AtomicU64>,
     /// The time since which each shard may owe a verdict, in Unix nanoseconds.
@@ -101,7 +99,6 @@ impl Gauges {
             followed: Waiting::new(shards),
             entry_credit: zeros(),
             entry_bytes: zeros(),
-            recalls: zeros(),
             late_traces: zeros(),
             undecided_since: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             writer_bytes: AtomicU64::new(0),

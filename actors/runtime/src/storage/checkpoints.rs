@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use spandrel_model::ids::{Lsn, ShardId, Term, UnixNanos};
-use spandrel_storage::journal::{Journal, JournalError};
+use spandrel_storage::journal::{Journal, JournalError, LsnRange};
 
 /// The checkpoints of all shards.
 ///
@@ -16,6 +16,7 @@ pub struct Checkpoints {
     current: Vec<Current>,
     /// The values in the journal's checkpoint file. Locked while the file is written and while the journal is trimmed.
     written: Mutex<Vec<Checkpoint>>,
+    has_lost_blocks: Mutex<bool>,
 }
 
 /// The current values of a shard.
@@ -25,6 +26,8 @@ struct Current {
     committed: AtomicU64,
     complete_after: AtomicU64,
     discarded: AtomicU64,
+    complete_until: AtomicU64,
+    unbroken_since: AtomicU64,
     /// When the shard last started anew in this process; 0 if it has not. It is not written.
     reset_time: AtomicU64,
 }
@@ -41,14 +44,19 @@ struct Checkpoint {
     /// The term in which this node discarded the shard's state or started it anew, until the node is in sync in a later
     /// term. 0 if the state covers all records.
     discarded: Term,
+    /// The journal has received or inherited all records of the shard up to this one. It lacks those between this one and
+    /// `complete_after`.
+    complete_until: Lsn,
+    /// The node has been in sync in this term, and has lost nothing since. So once it has resumed, it has the kept traces of
+    /// all later terms too. 0 if there is no such term.
+    unbroken_since: Term,
 }
 
-/// The last three fields, big endian.
-type Data = [u8; 24];
+/// The last five fields, big endian.
+type Data = [u8; 40];
 
 impl Checkpoint {
-    /// Reads the data of a checkpoint. Older files hold only the commit position, or nothing: the other fields then get
-    /// their worst value.
+    /// Reads the data of a checkpoint. Older files hold fewer fields: the others then get their worst value.
     fn read(mark: Lsn, data: &[u8]) -> Self {
         let number = |at: usize| {
             let bytes = data.get(at..at + 8)?;
@@ -59,12 +67,20 @@ impl Checkpoint {
             committed: Lsn(number(0).unwrap_or_default()),
             complete_after: Lsn(number(8).unwrap_or(u64::MAX)),
             discarded: Term(number(16).unwrap_or(u64::MAX)),
+            complete_until: Lsn(number(24).unwrap_or_default()),
+            unbroken_since: Term(number(32).unwrap_or_default()),
         }
     }
 
     fn data(&self) -> Data {
-        let numbers = [self.committed.0, self.complete_after.0, self.discarded.0];
-        let mut data = Data::default();
+        let numbers = [
+            self.committed.0,
+            self.complete_after.0,
+            self.discarded.0,
+            self.complete_until.0,
+            self.unbroken_since.0,
+        ];
+        let mut data = [0; 40];
         for (bytes, number) in data.chunks_exact_mut(8).zip(numbers) {
             bytes.copy_from_slice(&number.to_be_bytes());
         }
@@ -79,6 +95,8 @@ impl Current {
             committed: AtomicU64::new(written.committed.0),
             complete_after: AtomicU64::new(written.complete_after.0),
             discarded: AtomicU64::new(written.discarded.0),
+            complete_until: AtomicU64::new(written.complete_until.0),
+            unbroken_since: AtomicU64::new(written.unbroken_since.0),
             reset_time: AtomicU64::new(0),
         }
     }
@@ -90,6 +108,8 @@ impl Current {
             committed: Lsn(self.committed.load(Ordering::Relaxed)),
             complete_after: Lsn(self.complete_after.load(Ordering::Relaxed)),
             discarded: Term(self.discarded.load(Ordering::Relaxed)),
+            complete_until: Lsn(self.complete_until.load(Ordering::Acquire)),
+            unbroken_since: Term(self.unbroken_since.load(Ordering::Relaxed)),
         }
     }
 }
@@ -107,6 +127,7 @@ impl Checkpoints {
         Self {
             current: written.iter().map(Current::new).collect(),
             written: Mutex::new(written),
+            has_lost_blocks: Mutex::new(false),
         }
     }
 
@@ -131,10 +152,32 @@ impl Checkpoints {
         self.current(shard).now().complete_after
     }
 
-    /// Whether the journal may lack records of a term: since it began, this node has left the shard or started it anew.
-    pub fn is_interrupted(&self, shard: ShardId, term: Term) -> bool {
+    /// The records from before this node's last resync that it has yet to inherit. Lost records are no gap: readers report
+    /// them as damage.
+    pub fn gap(&self, shard: ShardId) -> Option<LsnRange> {
         let now = self.current(shard).now();
-        now.complete_after > Lsn::before_term(term) || (1..=term.0).contains(&now.discarded.0)
+        let (until, last) = (now.complete_until, now.complete_after);
+        (until < last && last != Lsn(u64::MAX)).then(|| LsnRange {
+            shard,
+            first: until.next(),
+            last,
+        })
+    }
+
+    /// Reports that the journal has all records of the shard up to `last`.
+    pub fn inherited(&self, shard: ShardId, last: Lsn) {
+        let until = &self.current(shard).complete_until;
+        until.fetch_max(last.0, Ordering::Release);
+    }
+
+    /// The record after which a replay starts. A late keep can need earlier records than the shard's last resync has
+    /// repeated, but the entries that these records once belonged to are gone.
+    pub fn replay_after(&self, shard: ShardId) -> Lsn {
+        if self.is_complete(shard) {
+            self.mark(shard).max(self.complete_after(shard))
+        } else {
+            self.mark(shard)
+        }
     }
 
     /// Whether the shard's state covers all its records. After a loss of records it does only after a resync.
@@ -154,12 +197,18 @@ impl Checkpoints {
     pub fn discard(&self, shard: ShardId, term: Term) {
         let discarded = &self.current(shard).discarded;
         discarded.store(term.0, Ordering::Relaxed);
+        self.current(shard)
+            .unbroken_since
+            .store(0, Ordering::Relaxed);
     }
 
     /// Reports that the shard starts anew in this term and receives the records after `from`. To be called before it
     /// does.
     pub fn reset(&self, shard: ShardId, from: Lsn, term: Term) {
         let current = self.current(shard);
+        if self.gap(shard).is_none() && self.complete_after(shard) != Lsn(u64::MAX) {
+            self.inherited(shard, self.committed(shard));
+        }
         current.complete_after.store(from.0, Ordering::Relaxed);
         self.discard(shard, term);
     }
@@ -183,13 +232,42 @@ impl Checkpoints {
         if term.0 > discarded.load(Ordering::Relaxed) {
             discarded.store(0, Ordering::Relaxed);
         }
+        let has_lost_blocks = self.has_lost_blocks.lock();
+        if self.is_complete(shard) && !*has_lost_blocks && self.unbroken_since(shard).is_none() {
+            self.current(shard)
+                .unbroken_since
+                .store(term.0, Ordering::Relaxed);
+        }
+    }
+
+    /// The term since which the node has lost nothing of a shard.
+    pub fn unbroken_since(&self, shard: ShardId) -> Option<Term> {
+        Some(self.current(shard).now().unbroken_since).filter(|term| term.0 > 0)
+    }
+
+    /// Reports that the node may have lost spans of any shard.
+    pub fn break_terms(&self) {
+        for current in &self.current {
+            current.unbroken_since.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Reports whether the node misses blocks. No term is unbroken meanwhile.
+    pub fn note_lost_blocks(&self, has_lost_blocks: bool) {
+        let mut known = self.has_lost_blocks.lock();
+        *known = has_lost_blocks;
+        if has_lost_blocks {
+            self.break_terms();
+        }
     }
 
     /// Reports that records of unknown shards were lost.
     pub fn lose_records(&self) {
+        self.break_terms();
         for current in &self.current {
             current.complete_after.store(u64::MAX, Ordering::Relaxed);
             current.discarded.store(u64::MAX, Ordering::Relaxed);
+            current.complete_until.store(0, Ordering::Relaxed);
         }
     }
 
@@ -244,136 +322,5 @@ impl Checkpoints {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::path::Path;
-    use std::sync::Arc;
-
-    use spandrel_model::ids::UnixNanos;
-    use spandrel_storage::disk::SimulatedDisk;
-    use spandrel_storage::journal::JournalOptions;
-
-    use super::*;
-
-    fn journal(disk: &SimulatedDisk) -> Journal {
-        let options = JournalOptions::default();
-        let opened = Journal::open(
-            Arc::new(disk.clone()),
-            Path::new("/j"),
-            options,
-            UnixNanos(1),
-        );
-        opened.unwrap().0
-    }
-
-    fn needed(checkpoints: &Checkpoints) -> [Lsn; 2] {
-        checkpoints.trim_with(|needed| [needed(ShardId(0)), needed(ShardId(1))])
-    }
-
-    #[test]
-    fn trims_respect_current_and_written_marks() {
-        // given a mark that is written to disk
-        let disk = SimulatedDisk::new(1);
-        let first = journal(&disk);
-        let checkpoints = Checkpoints::read(&first, 2);
-        checkpoints.raise_mark(ShardId(0), Lsn(10));
-        assert_eq!(needed(&checkpoints), [Lsn(1), Lsn(1)], "it is not yet");
-        checkpoints.write(&first).unwrap();
-        assert_eq!(needed(&checkpoints), [Lsn(11), Lsn(1)]);
-
-        // when earlier records are needed again, then no trim removes them, even before the new mark is written
-        checkpoints.lower_mark(ShardId(0), Lsn(4));
-        assert_eq!(needed(&checkpoints), [Lsn(5), Lsn(1)]);
-        checkpoints.lower_mark(ShardId(0), Lsn(7));
-        assert_eq!(checkpoints.mark(ShardId(0)), Lsn(4), "lowered, not raised");
-
-        // and a restart reads the last written mark
-        checkpoints.write(&first).unwrap();
-        drop(first);
-        let again = Checkpoints::read(&journal(&disk), 2);
-        assert_eq!(
-            [again.mark(ShardId(0)), again.mark(ShardId(1))],
-            [Lsn(4), Lsn(0)]
-        );
-    }
-
-    #[test]
-    fn discarded_state_is_complete_once_in_sync_in_a_later_term() {
-        // given a shard that started anew in term 3
-        let disk = SimulatedDisk::new(1);
-        let first = journal(&disk);
-        let (checkpoints, shard) = (Checkpoints::read(&first, 1), ShardId(0));
-        assert!(checkpoints.is_complete(shard));
-        checkpoints.reset(shard, Lsn(70), Term(3));
-        checkpoints.write(&first).unwrap();
-        drop(first);
-
-        // when the node restarts with an older shard map, then the shard is not complete
-        let second = journal(&disk);
-        let checkpoints = Checkpoints::read(&second, 1);
-        checkpoints.start_in_term(shard, Term(3));
-        for term in [2, 3] {
-            checkpoints.in_sync(shard, Term(term));
-            assert!(!checkpoints.is_complete(shard), "term {term}");
-        }
-
-        // and it is complete once the node is in sync in a later term
-        checkpoints.in_sync(shard, Term(4));
-        assert!(checkpoints.is_complete(shard));
-        checkpoints.write(&second).unwrap();
-        drop(second);
-        let again = Checkpoints::read(&journal(&disk), 1);
-        assert!(again.is_complete(shard));
-        assert_eq!(again.complete_after(shard), Lsn(70));
-    }
-
-    #[test]
-    fn a_term_is_interrupted_if_the_node_left_in_it_or_started_anew_after_its_beginning() {
-        let checkpoints = Checkpoints::read(&journal(&SimulatedDisk::new(1)), 1);
-        let shard = ShardId(0);
-        let interrupted = || [2, 3, 4, 5].map(|term| checkpoints.is_interrupted(shard, Term(term)));
-        assert_eq!(interrupted(), [false; 4]);
-        checkpoints.discard(shard, Term(3));
-        assert_eq!(interrupted(), [false, true, true, true]);
-        checkpoints.reset(shard, Lsn::before_term(Term(4)).next(), Term(4));
-        checkpoints.in_sync(shard, Term(5));
-        assert_eq!(interrupted(), [true, true, true, false]);
-    }
-
-    /// Checkpoint files of earlier versions lack two fields.
-    #[test]
-    fn a_checkpoint_of_an_older_version_is_complete_after_a_resync() {
-        let disk = SimulatedDisk::new(1);
-        let journal = journal(&disk);
-        let (shard, committed) = (ShardId(0), 9u64.to_be_bytes());
-        journal
-            .write_checkpoints(&[(shard, Lsn(5), &committed)])
-            .unwrap();
-        let checkpoints = Checkpoints::read(&journal, 1);
-        assert_eq!(
-            (checkpoints.mark(shard), checkpoints.committed(shard)),
-            (Lsn(5), Lsn(9))
-        );
-        assert_eq!(checkpoints.complete_after(shard), Lsn(u64::MAX));
-        checkpoints.start_in_term(shard, Term(7));
-        for term in [7, 8] {
-            checkpoints.in_sync(shard, Term(term));
-            assert!(!checkpoints.is_complete(shard), "term {term}");
-        }
-        checkpoints.reset(shard, Lsn(20), Term(8));
-        checkpoints.in_sync(shard, Term(9));
-        assert!(checkpoints.is_complete(shard));
-    }
-
-    #[test]
-    fn no_shard_is_complete_after_lost_records() {
-        let disk = SimulatedDisk::new(1);
-        let (checkpoints, shard) = (Checkpoints::read(&journal(&disk), 1), ShardId(0));
-        checkpoints.lose_records();
-        checkpoints.start_in_term(shard, Term(4));
-        for term in [4, 5] {
-            checkpoints.in_sync(shard, Term(term));
-            assert!(!checkpoints.is_complete(shard), "term {term}");
-        }
-        assert_eq!(checkpoints.complete_after(shard), Lsn(u64::MAX));
-    }
-}
+#[path = "checkpoints_test.rs"]
+mod tests;

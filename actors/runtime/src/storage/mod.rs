@@ -14,13 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use spandrel_assembler::limits::REPEATED_VERDICTS_MS;
-use spandrel_assembler::{EarlierVerdict, may_follow_drop};
+use spandrel_assembler::EarlierVerdict;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_model::verdict::VerdictRecord;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockRewrite, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::Journal;
@@ -64,32 +63,6 @@ pub fn indexed_values(
     let entries = values.entries(block.bucket, block.block_id);
     let of_page = |page, _| entries.get(&page).copied().unwrap_or(0);
     blocks.sum_by_tenant(block.bucket, &of_page)
-}
-
-/// The time since which a replica knows all verdicts.
-#[derive(Debug, Clone, Copy)]
-pub struct KnownVerdicts {
-    covered_since: UnixNanos,
-}
-
-impl KnownVerdicts {
-    /// That time, at a moment. A replica that has joined may know only the verdicts that were repeated for it.
-    #[must_use]
-    pub fn since(self, at: UnixNanos) -> UnixNanos {
-        at.minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI)
-            .max(self.covered_since)
-    }
-
-    /// Whether the spans of a summary may have been taken for a new trace although they continue a stored one.
-    #[must_use]
-    pub fn may_continue(self, summary: &TraceSummary) -> bool {
-        summary.start < self.covered_since
-            || may_follow_drop(
-                summary.has_root(),
-                summary.start,
-                summary.decision.decided_at,
-            )
-    }
 }
 
 pub struct Storage {
@@ -137,10 +110,16 @@ impl Storage {
         }
     }
 
-    pub fn known_verdicts(&self) -> KnownVerdicts {
-        KnownVerdicts {
-            covered_since: self.journal.covered_since(),
-        }
+    /// The time since which this node knows all verdicts of its shards.
+    pub fn verdicts_since(&self) -> UnixNanos {
+        let journal = &self.journal;
+        journal.covered_since().max(journal.inherited_since())
+    }
+
+    /// Whether the spans of a summary may have been taken for a new trace although they continue a stored one.
+    pub fn may_continue(&self) -> impl Fn(&TraceSummary) -> bool + use<> {
+        let known_since = self.verdicts_since();
+        move |summary| summary.start < known_since || !summary.has_root()
     }
 
     /// Size of both indexes in bytes.
@@ -150,6 +129,7 @@ impl Storage {
 
     /// Notes that the journal has lost records. A late keep may still need them in the next hour.
     pub fn lose_records(&self, now: UnixNanos) {
+        self.checkpoints.break_terms();
         let end = Bucket::containing(now.plus(2 * self.bucket_nanos), self.bucket_nanos);
         if let Err(error) = self.journal.note_loss(end) {
             tracing::warn!(%error, "the loss of records cannot be noted on disk");
@@ -233,7 +213,15 @@ impl Storage {
     /// The buckets whose blocks are missing or destroyed at this moment; see [`BlockStore::lost`].
     pub fn lost_blocks(&self) -> BTreeMap<Bucket, u64> {
         let _writer = self.lock_blocks();
-        self.blocks.lost()
+        let lost = self.blocks.lost();
+        self.checkpoints.note_lost_blocks(!lost.is_empty());
+        // A restart after the withdrawal must not take the node for a holder again.
+        if !lost.is_empty()
+            && let Err(error) = self.checkpoints.write(&self.journal)
+        {
+            tracing::warn!(%error, "the checkpoints were not written after the loss of a block");
+        }
+        lost
     }
 
     pub fn shard(&self, tenant: &TenantId, trace_id: TraceId) -> ShardId {
@@ -261,7 +249,7 @@ impl Storage {
         }
     }
 
-    /// The decision on each trace, by journal and blocks. Reads from the disk.
+    /// The newest verdict about each trace. Reads from the disk.
     pub fn earlier_decisions(
         &self,
         (shard, tenant): (ShardId, &TenantId),
@@ -270,57 +258,22 @@ impl Storage {
     ) -> Vec<Result<Option<EarlierVerdict>, Unreadable>> {
         let traces = Vec::from_iter(traces.map(|id| (id, Lsn(u64::MAX))));
         let found = self.verdicts_up_to((shard, tenant), &traces).into_iter();
-        let decision = |found| self.decision(shard, found, now);
-        found
-            .map(|found| found?.map(decision).transpose())
-            .collect()
-    }
-
-    fn decision(
-        &self,
-        shard: ShardId,
-        (record, written_at): (VerdictRecord, UnixNanos),
-        now: UnixNanos,
-    ) -> Result<EarlierVerdict, Unreadable> {
-        let (tenant, trace_id) = (&record.tenant, record.trace_id);
-        let is_here = match record.verdict {
-            Verdict::Drop => true,
-            Verdict::Keep => {
-                // Nearly always it is in the bucket of its verdict, which spares asking all older blocks.
-                let is_stored = |oldest| self.is_stored(oldest, (shard, tenant, trace_id));
-                is_stored(record.bucket)? || is_stored(Bucket(0))?
-            }
-        };
-        let is_fading = self.may_be_trimmed_elsewhere(written_at.max(record.decided_at), now);
-        Ok(EarlierVerdict {
+        let decision = |(record, written_at): (VerdictRecord, UnixNanos)| EarlierVerdict {
+            is_fading: self.may_be_trimmed_elsewhere(written_at.max(record.decided_at), now),
             record,
-            is_here,
-            is_fading,
-        })
+        };
+        found.map(|found| Ok(found?.map(decision))).collect()
     }
 
     /// Whether another replica may have deleted a record of this time. Each trims its own journal, by the window or by size.
     fn may_be_trimmed_elsewhere(&self, written_at: UnixNanos, now: UnixNanos) -> bool {
         let kept = now
-            .since(self.journal.trimmed_before())
+            .since(
+                self.journal
+                    .trimmed_before()
+                    .max(self.journal.inherited_since()),
+            )
             .min(self.recovery_window_nanos);
         now.since(written_at) >= kept / 100 * SHARED_JOURNAL_PERCENT
-    }
-
-    /// Whether the blocks from a bucket on hold spans of a trace. Damaged ones do not count; the trace stays kept.
-    fn is_stored(
-        &self,
-        oldest: Bucket,
-        (shard, tenant, trace_id): (ShardId, &TenantId, TraceId),
-    ) -> Result<bool, Unreadable> {
-        let fragments = self.blocks.fragments_since(oldest, tenant, shard, trace_id);
-        let summary = fragments.and_then(|fragments| self.blocks.newest_summary(&fragments));
-        match ignore_damage(trace_id, summary) {
-            Ok(summary) => Ok(summary.is_some()),
-            Err(error) => Err(Unreadable {
-                is_damage: false,
-                reason: error.to_string(),
-            }),
-        }
     }
 }

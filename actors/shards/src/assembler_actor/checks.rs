@@ -3,21 +3,20 @@
 
 use std::cell::LazyCell;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, KeptTrace, MissedDrop, Step};
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
+use spandrel_assembler::{EarlierPart, KeptTrace, Step};
+use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_runtime::{AssemblerMessage, Shared, StoredTraces};
 use tokio::sync::oneshot;
 
 use super::AssemblerState;
 use crate::limits::{CHECK_TRIES, RECORD_VERDICTS, UNREADABLE_PAUSE_MS};
-use crate::replication::{Recalled, ShardLog, recall};
-use crate::writer::WriterMessage;
 
 type Trace = (TenantId, TraceId);
-type Checked = Vec<(TenantId, TraceId, (EarlierPart, MissedDrop))>;
+type Checked = Vec<(TenantId, TraceId, EarlierPart)>;
 
 /// The searches of one shard. At most one batch is running.
 #[derive(Default)]
@@ -39,11 +38,7 @@ impl Checks {
 
 impl AssemblerState {
     /// Begins the next batch.
-    pub(super) fn check_traces(
-        &mut self,
-        writer: &ActorRef<WriterMessage>,
-        myself: &ActorRef<AssemblerMessage>,
-    ) {
+    pub(super) fn check_traces(&mut self, myself: &ActorRef<AssemblerMessage>) {
         let checks = &mut self.checks;
         checks.add(self.state.take_unchecked());
         let is_due = !checks.is_running && !checks.waiting.is_empty();
@@ -58,22 +53,22 @@ impl AssemblerState {
             checks.waiting = VecDeque::new();
         }
         checks.is_running = true;
-        let (log, leads) = (self.log(writer, myself), self.role == ShardRole::Primary);
+        let (shared, shard, myself) = (Arc::clone(&self.shared), self.shard, myself.clone());
         self.shared.spawn_job("assembler", async move {
-            let checked = check(&log, &*cluster, leads, batch).await;
-            let _ = log.assembler.cast(AssemblerMessage::Checked(checked));
+            let checked = check(&shared, &*cluster, shard, batch).await;
+            let _ = myself.cast(AssemblerMessage::Checked(checked));
         });
     }
 
-    /// Takes it that traces have earlier spans on other nodes, if they seem to and their page cannot wait for a search.
+    /// Marks a trace that seems late as continued when its page must be written before the lookup has answered.
     pub(super) fn assume_earlier_parts<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
         let Some(cluster) = self.connections.cluster.get() else {
             return;
         };
-        let lacks_hours = LazyCell::new(|| cluster.lacks_hours(self.shard, Bucket(u32::MAX)));
-        let may_continue = |summary: &_| self.known_verdicts.may_continue(summary);
+        let lacks_hours = LazyCell::new(|| cluster.last_lacking_hour(self.shard).is_some());
+        let may_continue = self.shared.storage.may_continue();
         for kept in taken
-            .filter(|kept| kept.is_unchecked && kept.summary.as_ref().is_some_and(may_continue))
+            .filter(|kept| kept.is_unchecked && kept.summary.as_ref().is_some_and(&may_continue))
         {
             kept.has_earlier |= *lacks_hours;
         }
@@ -101,7 +96,7 @@ impl AssemblerState {
         (checks.is_running, checks.open) = (false, checks.open.saturating_sub(checked.len()));
         if checked
             .iter()
-            .any(|(.., (earlier, _))| *earlier == EarlierPart::Unknown)
+            .any(|(.., earlier)| *earlier == EarlierPart::Unknown)
         {
             checks.queries.clear();
         }
@@ -121,32 +116,21 @@ impl AssemblerState {
 
 /// Looks the traces up. Those without an answer are tried again for some seconds, unless memory is short.
 async fn check(
-    log: &ShardLog,
+    shared: &Shared,
     cluster: &dyn StoredTraces,
-    leads: bool,
+    shard: ShardId,
     mut open: Vec<Trace>,
 ) -> Checked {
     open.sort_by(|one, other| one.0.cmp(&other.0));
     let mut checked = Vec::with_capacity(open.len());
     for attempt in 1..=CHECK_TRIES {
-        let parts = earlier_parts(cluster, log.shard, &open).await;
-        let is_last = attempt == CHECK_TRIES || log.shared.pressure.level() >= 2;
-        for ((tenant, trace_id), (mut earlier, mut missed)) in
-            std::mem::take(&mut open).into_iter().zip(parts)
-        {
-            // The spans of a drop that this replica has missed join the entry, so that the policy sees the whole trace.
-            if missed == MissedDrop::Elsewhere && leads {
-                match recall(log, cluster, (&tenant, trace_id), is_last).await {
-                    Recalled::All => missed = MissedDrop::None,
-                    Recalled::Unheard => missed = MissedDrop::Unheard,
-                    _ if earlier == EarlierPart::None => earlier = EarlierPart::Unknown,
-                    _ => {}
-                }
-            }
+        let parts = earlier_parts(cluster, shard, &open).await;
+        let is_last = attempt == CHECK_TRIES || shared.pressure.level() >= 2;
+        for ((tenant, trace_id), earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
             if earlier == EarlierPart::Unknown && !is_last {
                 open.push((tenant, trace_id));
             } else {
-                checked.push((tenant, trace_id, (earlier, missed)));
+                checked.push((tenant, trace_id, earlier));
             }
         }
         if open.is_empty() {
@@ -162,18 +146,11 @@ pub(super) async fn earlier_parts(
     cluster: &dyn StoredTraces,
     shard: ShardId,
     traces: &[Trace],
-) -> Vec<(EarlierPart, MissedDrop)> {
+) -> Vec<EarlierPart> {
     let mut parts = Vec::with_capacity(traces.len());
-    for (tenant, ids) in by_tenant(traces) {
-        parts.extend(cluster.earlier_parts(tenant, shard, &ids).await);
+    for of_tenant in traces.chunk_by(|one, other| one.0 == other.0) {
+        let ids = Vec::from_iter(of_tenant.iter().map(|(_, id)| *id));
+        parts.extend(cluster.earlier_parts(&of_tenant[0].0, shard, &ids).await);
     }
     parts
-}
-
-/// Groups traces that are sorted by their tenants.
-pub(super) fn by_tenant(traces: &[Trace]) -> Vec<(&TenantId, Vec<TraceId>)> {
-    let groups = traces.chunk_by(|one, other| one.0 == other.0);
-    groups
-        .map(|group| (&group[0].0, group.iter().map(|(_, id)| *id).collect()))
-        .collect()
 }

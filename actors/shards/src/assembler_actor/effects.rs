@@ -10,10 +10,10 @@ use spandrel_runtime::{AssemblerMessage, ShardRole};
 use super::AssemblerState;
 use crate::limits::{MANY_REFERENCES, RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
 use crate::verdict_records::verdict_records;
-use crate::writer::WriterMessage;
+use crate::writer::{Ticket, WriterMessage};
 
 impl AssemblerState {
-    /// Performs the effects other than verdicts: news for the linker, recalls, and lookups.
+    /// Performs the effects other than verdicts: news for the linker, repeated keeps, and lookups.
     pub(super) fn perform(&mut self, myself: &ActorRef<AssemblerMessage>) {
         if let Some(news) = self.state.take_flow_news() {
             self.shared.flows.add(news);
@@ -21,9 +21,13 @@ impl AssemblerState {
         let Some(writer) = self.connections.writer.get().cloned() else {
             return;
         };
-        self.recall(&writer, myself);
+        for keeps in verdict_records(std::mem::take(&mut self.effects.repeated)) {
+            // Nothing waits for the commit. If this node loses the shard first, the next primary repeats the keeps.
+            let (ticket, _) = Ticket::new(1);
+            let _ = writer.cast(WriterMessage::RepeatedVerdicts(self.shard, keeps, ticket));
+        }
         self.look_up(myself);
-        self.check_traces(&writer, myself);
+        self.check_traces(myself);
         self.read_histories(myself);
         // A follower that catches up asks about every trace, and nothing waits for the answers.
         let leads = self.role == ShardRole::Primary;

@@ -38,12 +38,19 @@ pub(super) struct Lookups {
     pub(super) is_due: bool,
     /// The last batch could not read a verdict, and has logged that.
     is_failing: bool,
+    /// The journal has inherited verdicts that the running batch may not see.
+    is_outdated: bool,
 }
 
 impl Lookups {
     /// The traces that the next batch cannot take.
     pub(super) fn backlog(&self) -> usize {
         self.waiting.len().saturating_sub(LOOKUP_TRACES)
+    }
+
+    /// Has the running batch repeated, if there is one.
+    pub(super) fn outdate(&mut self) {
+        self.is_outdated = self.is_running;
     }
 
     /// Adds the traces of a message. With `defers`, they wait for the next one.
@@ -112,7 +119,12 @@ impl AssemblerState {
 
     pub(super) fn looked_up(&mut self, results: LookedUp, step: &Step<'_>) {
         self.lookups.end(results.unreadable);
+        let is_outdated = std::mem::take(&mut self.lookups.is_outdated);
         for (tenant, trace_id, found) in results.answers {
+            if is_outdated {
+                self.lookups.waiting.push_back((tenant, trace_id));
+                continue;
+            }
             let node = self.shared.node.0;
             tracing::trace!(node, trace = %trace_id, ?found, "looked up an earlier verdict");
             self.state

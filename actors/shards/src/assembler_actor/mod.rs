@@ -1,12 +1,10 @@
 //! The actor around a shard's assembler: it passes messages to the pure state and performs the effects.
 
 mod checks;
-mod doubts;
 mod dropped;
 mod effects;
 mod histories;
 mod lookups;
-mod recalls;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -22,8 +20,8 @@ use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::{
-    AssemblerMessage, Generation, KnownVerdicts, OwnRecord, RecordSpans, ReplicaRecord,
-    ShardCommit, ShardRole, Shared, Stage, StoredTraces,
+    AssemblerMessage, Generation, OwnRecord, RecordSpans, ReplicaRecord, ShardCommit, ShardRole,
+    Shared, Stage, StoredTraces,
 };
 use tokio::sync::oneshot;
 
@@ -33,7 +31,6 @@ use crate::writer::WriterMessage;
 use checks::Checks;
 use histories::{LocalReader, Reopenings};
 use lookups::{LookupThreads, Lookups};
-use recalls::Recalls;
 
 pub(crate) struct Assembler;
 
@@ -78,12 +75,11 @@ pub(crate) struct AssemblerState {
     lost_at: Option<UnixNanos>,
     /// Notified when no trace is left.
     empty_waiters: Vec<oneshot::Sender<()>>,
-    recalls: Recalls,
     lookups: Lookups,
     checks: Checks,
     reopenings: Reopenings,
-    /// As of the last tick.
-    known_verdicts: KnownVerdicts,
+    /// The time since which the journal has all verdicts, as of the last tick.
+    verdicts_since: UnixNanos,
     /// The number of pages so far.
     pages: u64,
     /// The number of messages so far.
@@ -123,7 +119,7 @@ impl Actor for Assembler {
         let table = Arc::clone(&arguments.shared.counts.table);
         arguments.state.count_into(table);
         Ok(AssemblerState {
-            known_verdicts: arguments.shared.storage.known_verdicts(),
+            verdicts_since: arguments.shared.storage.verdicts_since(),
             shared: arguments.shared,
             shard: arguments.shard,
             state: arguments.state,
@@ -137,7 +133,6 @@ impl Actor for Assembler {
             pending_verdicts: 0,
             lost_at: None,
             empty_waiters: Vec::new(),
-            recalls: Recalls::default(),
             lookups: Lookups::default(),
             checks: Checks::default(),
             reopenings: Reopenings::default(),
@@ -166,7 +161,7 @@ impl Actor for Assembler {
                     | AssemblerMessage::KeepLinked(..)
             );
             let is_tick = matches!(message, AssemblerMessage::Tick);
-            state.handle(message, &myself);
+            state.handle(message);
             state.lookups.is_due |= is_tick;
             if sends || !state.verdicts_can_wait() {
                 state.send_verdicts();
@@ -185,17 +180,20 @@ impl Actor for Assembler {
 }
 
 impl AssemblerState {
-    fn handle(&mut self, message: AssemblerMessage, myself: &ActorRef<AssemblerMessage>) {
+    fn handle(&mut self, message: AssemblerMessage) {
         let shared = Arc::clone(&self.shared);
-        let decided = JournalDecided(&shared, self.known_verdicts);
+        let decided = JournalDecided(&shared, self.verdicts_since);
         let settings = shared.settings.load();
         let limits = shared.quotas.last_limits();
         let step = step(&shared, &settings, &limits, &decided, self.role);
         match message {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
-            AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left),
-            AssemblerMessage::Recall(trace, reply) => self.recall_on_request(trace, reply, myself),
+            AssemblerMessage::Inherited(reply) => {
+                self.lookups.outdate();
+                self.state.reconfirm(&step, &mut self.effects);
+                let _ = reply.send(());
+            }
             AssemblerMessage::Committed(commits) => {
                 commits
                     .into_iter()
@@ -204,7 +202,6 @@ impl AssemblerState {
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
             AssemblerMessage::Checked(checked) => self.checked(checked, &step),
-            AssemblerMessage::DoubtsAnswered(answers) => self.doubts_answered(answers),
             AssemblerMessage::CheckNow(tenant, range, reply) => {
                 self.check_now(&tenant, range, reply, &step)
             }
@@ -242,7 +239,6 @@ impl AssemblerState {
                 let _ = reply.send(self.state.waits_for_page(bucket, Term(u64::MAX)));
             }
             AssemblerMessage::TracesToResync(reply) => {
-                self.recalls.renew_now();
                 let _ = reply.send(self.state.traces_to_resync());
             }
             AssemblerMessage::View(tenant, trace_id, depth, reply) => {
@@ -277,10 +273,7 @@ impl AssemblerState {
                 let _ = reply.send(self.state.live_traces(&tenant, range, depth));
             }
             AssemblerMessage::PartialTraces(tenant, depth, reply) => {
-                let mut partial = self.state.partial_traces(&tenant, depth);
-                // The notes outlast the wait by a minute.
-                partial.doubted_at.take_if(|_| self.reaches_all());
-                let _ = reply.send(partial);
+                let _ = reply.send(self.state.partial_traces(&tenant, depth));
             }
             AssemblerMessage::KeptBacklog(scope, reply) => {
                 let _ = reply.send(self.state.kept_backlog(self.pages(scope)));
@@ -367,8 +360,6 @@ impl AssemblerState {
             self.effects.verdicts.clear();
         }
         if role == ShardRole::Primary && self.role != role {
-            self.state
-                .forget_old_keeps(self.shared.window_start(), &mut self.effects);
             self.state.begin_deciding(step, &mut self.effects);
         }
         self.lost_at = None;
@@ -515,8 +506,7 @@ impl AssemblerState {
     }
 
     fn tick(&mut self, step: &Step<'_>) {
-        self.known_verdicts = self.shared.storage.known_verdicts();
-        self.resume_recalls();
+        self.verdicts_since = self.shared.storage.verdicts_since();
         self.state.hold_back(&self.shared.fair_shares.held_back());
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);
@@ -563,13 +553,7 @@ impl AssemblerState {
 
     /// The record after which a replay starts.
     fn low_mark(&self) -> Lsn {
-        let first = self.state.low_water();
-        Lsn(self
-            .recalls
-            .low_water()
-            .map_or(first, |lsn| lsn.min(first))
-            .0
-            .saturating_sub(1))
+        Lsn(self.state.low_water().0.saturating_sub(1))
     }
 
     /// Adjusts the credit to the memory in use. Growth beyond the credit of a batch gets more from the pool. If the

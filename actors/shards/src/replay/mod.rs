@@ -100,7 +100,7 @@ fn empty_states(shared: &Shared) -> Vec<ShardState> {
             router: shared.storage.router,
             bucket_nanos: shared.storage.bucket_nanos,
         };
-        let mut state = ShardState::new(options, shared.storage.checkpoints.mark(shard));
+        let mut state = ShardState::new(options, shared.storage.checkpoints.replay_after(shard));
         state.reopen_traces();
         state
     });
@@ -261,8 +261,8 @@ struct ReadRecord {
 
 enum Content {
     Spans(SpanBatch),
-    /// Verdicts that are not settled, and settled keeps.
-    Verdicts(Vec<VerdictRecord>, Vec<VerdictRecord>),
+    /// Verdicts that are not settled.
+    Verdicts(Vec<VerdictRecord>),
     Other,
 }
 
@@ -334,27 +334,20 @@ fn read_spans(
     }
 }
 
-/// Separates the keeps whose fragment is in a block: they have no entry, because their spans were skipped.
+/// Leaves out the keeps whose fragment is in a block: they have no entry, because their spans were skipped.
 fn read_verdicts(
     frame: &Frame,
     number: usize,
     head: &RecordHead,
     window: &Window<'_>,
 ) -> Result<Content, ReplayError> {
-    let (mut open, mut settled) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
     for record in frame.verdicts(number)? {
-        // The block lacks the spans that a marked repetition waits for.
-        let waits = head.kind == RecordKind::RepeatedVerdicts && record.recall_mark().is_some();
         let is_settled = record.verdict == Verdict::Keep
-            && !waits
             && window.is_settled(head.shard, &record.tenant, record.trace_id, head.lsn)?;
-        if is_settled {
-            settled.push(record)
-        } else {
-            open.push(record)
-        }
+        open.extend((!is_settled).then_some(record));
     }
-    Ok(Content::Verdicts(open, settled))
+    Ok(Content::Verdicts(open))
 }
 
 fn apply_record(
@@ -390,14 +383,11 @@ fn apply_record(
                 state.apply(record.head.lsn, &batch, &rows, &step, effects);
             }
         }
-        Content::Verdicts(records, _) if record.head.kind == RecordKind::RepeatedVerdicts => {
+        Content::Verdicts(records) if record.head.kind == RecordKind::RepeatedVerdicts => {
             state.apply_repeated_verdicts(record.head.lsn, &records, &step, effects);
         }
-        Content::Verdicts(records, settled) => {
+        Content::Verdicts(records) => {
             state.verdicts_committed(record.head.lsn, &records, &step, effects);
-            for keep in &settled {
-                state.note_late_keep(keep, record.head.lsn, step.now);
-            }
         }
         Content::Other => state.advance(record.head.lsn),
     }

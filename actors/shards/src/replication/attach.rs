@@ -19,17 +19,16 @@ use bytes::Bytes;
 use prost::Message;
 use ractor::ActorRef;
 use spandrel_link::{Link, LinkClass, PeerService};
-use spandrel_model::ids::{Lsn, NodeId, ShardId, Term};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::interest::Interests;
 use spandrel_runtime::{Shared, Site, Stage, wire};
 use spandrel_storage::journal::{Frame, FrameBuilder, JournalError, RecordKind};
 
 use super::intake::{BeginShard, Begun};
-use super::recent_verdicts::first_repeated;
 use crate::error::ReplicationError;
 use crate::limits::{
     ATTACH_RETRY_MS, BEGIN_DEADLINE_MS, BEGIN_SHARDS, CATCH_UP_FRAMES, CATCH_UP_ROUNDS,
-    FRAME_RAW_BYTES, REPLICATE_DEADLINE_MS,
+    FRAME_RAW_BYTES, REPLICATE_DEADLINE_MS, RESUME_JOURNAL_BYTES, RESUME_MS,
 };
 use crate::writer::{FRAME_LEVEL, WriterMessage};
 
@@ -251,7 +250,7 @@ impl Attacher<'_> {
                 return Ok(None);
             };
             let is_worth_it = || {
-                let first = first_repeated(&shared, &shared.storage.journal.slices(), shard);
+                let first = first_resumable(&shared, shard);
                 keep >= shared.storage.checkpoints.complete_after(shard) && keep.next() >= first
             };
             Ok(Some((keep, resumes && (!one.may_resync || is_worth_it()))))
@@ -291,32 +290,19 @@ impl Attacher<'_> {
             shards: shards.into_iter().map(BeginShard::to_wire).collect(),
         };
         let body = wire::shards_request::Body::Begin(begin);
-        let answer = self.call(body, LinkClass::Bulk, BEGIN_DEADLINE_MS).await?;
+        let answer = call_peer(
+            (self.link, self.node),
+            body,
+            LinkClass::Bulk,
+            BEGIN_DEADLINE_MS,
+        )
+        .await?;
         match answer {
             wire::shards_answer::Body::Begin(answer) => {
                 Ok(answer.shards.iter().filter_map(Begun::from_wire).collect())
             }
             _ => Err(ReplicationError::failed("an answer to another request")),
         }
-    }
-
-    async fn call(
-        &self,
-        body: wire::shards_request::Body,
-        class: LinkClass,
-        deadline_ms: u64,
-    ) -> Result<wire::shards_answer::Body, ReplicationError> {
-        let request = wire::ShardsRequest { body: Some(body) };
-        let deadline = Duration::from_millis(deadline_ms);
-        let request = Bytes::from(request.encode_to_vec());
-        let called = self
-            .link
-            .call(self.node, PeerService::Shards, class, request, deadline);
-        let answer = called.await?;
-        let answer = wire::ShardsAnswer::decode(answer)?;
-        answer
-            .body
-            .ok_or_else(|| ReplicationError::failed("an empty answer"))
     }
 
     /// Sends the shard's records after `reached`: those that the journal has now, or all up to `until`.
@@ -383,9 +369,13 @@ impl Attacher<'_> {
                 }),
             };
             let body = wire::shards_request::Body::Replicate(replicate);
-            let answer = self
-                .call(body, LinkClass::Bulk, REPLICATE_DEADLINE_MS)
-                .await?;
+            let answer = call_peer(
+                (self.link, self.node),
+                body,
+                LinkClass::Bulk,
+                REPLICATE_DEADLINE_MS,
+            )
+            .await?;
             let wire::shards_answer::Body::Replicate(answer) = answer else {
                 return Err(ReplicationError::failed("an answer to another request"));
             };
@@ -395,6 +385,33 @@ impl Attacher<'_> {
             from = last;
         }
     }
+}
+
+/// Sends a request about shards to another node.
+pub(crate) async fn call_peer(
+    (link, node): (&dyn Link, NodeId),
+    body: wire::shards_request::Body,
+    class: LinkClass,
+    deadline_ms: u64,
+) -> Result<wire::shards_answer::Body, ReplicationError> {
+    let request = Bytes::from(wire::ShardsRequest { body: Some(body) }.encode_to_vec());
+    let deadline = Duration::from_millis(deadline_ms);
+    let answer = link.call(node, PeerService::Shards, class, request, deadline);
+    let body = wire::ShardsAnswer::decode(answer.await?)?.body;
+    body.ok_or_else(|| ReplicationError::failed("an empty answer"))
+}
+
+/// The first record of a shard from which on a replica may resume.
+fn first_resumable(shared: &Shared, shard: ShardId) -> Lsn {
+    let most = RESUME_JOURNAL_BYTES.min(shared.pool.capacity());
+    let since = shared.env.now().minus(RESUME_MS * UnixNanos::PER_MILLI);
+    let (slices, mut bytes) = (shared.storage.journal.slices(), 0);
+    let recent = slices.iter().rev().take_while(|slice| {
+        bytes += slice.allocated_bytes;
+        bytes <= most || slice.last_commit >= Some(since)
+    });
+    let ranges = recent.flat_map(|slice| slice.shards.iter().filter(|range| range.shard == shard));
+    ranges.map(|range| range.first).min().unwrap_or_default()
 }
 
 /// The response for each shard of the request.

@@ -23,6 +23,7 @@ use spandrel_storage::journal::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::history;
 use crate::limits::{
     BEGIN_DEADLINE_MS, ENTRY_BYTES_PER_SPAN, ENTRY_BYTES_PER_TRACE, FRAME_RATIO,
     INTAKE_CREDIT_WAIT_MS, INTAKE_RETRY_MS,
@@ -186,6 +187,20 @@ impl PeerHandler for Intake {
                     let _ = reply.send(Ok(encode(shards_answer::Body::Forward(answer))));
                 });
             }
+            Some(shards_request::Body::History(request)) => {
+                let (shared, reply) = (Arc::clone(&self.parts.shared), call.reply);
+                self.parts.shared.spawn_job("history", async move {
+                    let answer = history::export(&shared, request).await;
+                    let answer = answer.map(shards_answer::Body::History).map(encode);
+                    let _ = reply.send(answer.map_err(|error| error.to_string()));
+                });
+            }
+            Some(shards_request::Body::HasHistory(asked)) => {
+                let shards = history::without_gap(&self.parts.shared, asked);
+                let _ = call
+                    .reply
+                    .send(Ok(encode(shards_answer::Body::HasHistory(shards))));
+            }
             Some(body) => self.enqueue(
                 from,
                 OrderedRequest {
@@ -282,7 +297,7 @@ impl Parts {
                     let _ = reply.send(Ok(encode(shards_answer::Body::Begin(answer))));
                 });
             }
-            shards_request::Body::Forward(_) => {}
+            _ => {}
         }
     }
 

@@ -9,12 +9,12 @@
 //! | another primary, term + 1 | leader | the primary is down and an in-sync node is not |
 //! | nodes leave `isr` or `joining` | primary | they are down, or hold discarded records |
 //! | a node joins `joining` | primary | the plan names it |
-//! | `joining` to `isr`, term + 1 | primary | it resumed or its resync is complete; writes are paused first |
-//! | another primary, term + 1 | primary | the plan names another in-sync node; writes are paused first |
+//! | `joining` to `isr`, term + 1 | primary | it resumed or its resync is complete, and it has the history; writes are paused first |
+//! | another primary, term + 1 | primary | the plan names another in-sync node, which is whole; writes are paused first |
 //! | same primary, term + 1 | primary | its process has started again, and it is not alone in the cluster |
 //! | a node is full, or no longer | that node | free disk below 1.5 reserves (less on a small disk), above 2 |
 //! | a full node leaves both sets | primary | there are enough replicas without it |
-//! | an extra node leaves `isr` | primary | all nodes of the plan are in sync |
+//! | an extra node leaves `isr` | primary | all nodes of the plan are in sync and whole |
 //! | a node leaves `isr`, or stops leading | that node | it starts, and others have records that it lacks |
 //! | any node becomes the primary, term + 1 | operator | the last in-sync node is removed |
 //!
@@ -31,7 +31,9 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::placement::{Replicas, planned_while_away};
-use spandrel_cluster::{ProposedChange, ShardProgress, holder_changes, proposed_changes};
+use spandrel_cluster::{
+    ProposedChange, ShardProgress, holder_changes, proposed_changes, resumed_holders,
+};
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_raft::state::NodeState;
 use spandrel_raft::{ClusterState, Command, Settings};
@@ -245,16 +247,20 @@ impl KeeperState {
         }
     }
 
-    /// Records the holders of new data. The leader also removes the records of expired buckets.
+    /// Records the holders of new data, and this node as a holder of the terms that it has caught up on. The leader also removes the records of expired buckets.
     async fn record_holders(&self, state: &ClusterState) {
         let shared = &self.arguments.shared;
         let (me, now, bucket_nanos) = (shared.node, shared.env.now(), shared.storage.bucket_nanos);
         let settings = &self.arguments.settings;
         let changes = holder_changes(state, me, Bucket::containing(now, bucket_nanos));
-        let mut commands = Vec::new();
-        if !changes.is_empty() {
-            commands.push(Command::SetHolders { changes });
-        }
+        let storage = &shared.storage;
+        let mut resumed =
+            resumed_holders(state, me, |shard| storage.checkpoints.unbroken_since(shard));
+        resumed.retain(|change| !storage.blocks.unopenable().contains(&change.bucket));
+        let changes = [changes, resumed]
+            .into_iter()
+            .filter(|changes| !changes.is_empty());
+        let mut commands = Vec::from_iter(changes.map(|changes| Command::SetHolders { changes }));
         let before = shared.expired_before(state);
         let expired = state
             .holders

@@ -13,7 +13,7 @@
 //! lacks the acknowledgement of an in-sync node, or is alone in its set, and then no other node can become primary.
 //!
 //! - `feeder`, `attach`, `intake`: send frames, bring a follower up to date, receive
-//! - `resync`, `recent_verdicts`, `recall`: repeat open records, recent verdicts and earlier spans for joining replicas
+//! - `resync`: repeats the open records for joining replicas
 //! - `keeper`, `proposals`: changes of the shard record; `keeper` lists them
 //!
 //! The two sides of a shard, with the states of a follower, are pure code in the crate `cluster` (`primary`,
@@ -25,14 +25,10 @@ mod feeder;
 mod intake;
 mod keeper;
 mod proposals;
-mod recall;
-mod recent_verdicts;
 mod resync;
 
-pub(crate) use attach::{Attachment, CaughtUp, attach};
+pub(crate) use attach::{Attachment, CaughtUp, attach, call_peer};
 pub(crate) use feeder::{FedFrame, Feeder, FeederArguments, FeederMessage};
 pub(crate) use intake::{BeginShard, Begun, Intake, Refusals, ReplicateReply, growth};
 pub(crate) use keeper::{Keeper, KeeperArguments};
-pub(crate) use recall::{Recalled, recall, recall_dropped, recall_kept, repeat_verdicts};
-pub(crate) use recent_verdicts::RecentVerdicts;
 pub(crate) use resync::{ShardLog, resync};

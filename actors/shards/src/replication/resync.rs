@@ -26,7 +26,6 @@ use spandrel_runtime::{AssemblerMessage, RecordSpans, Shared, Stage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::recent_verdicts::{RecentVerdicts, TraceKey, recent_verdicts};
 use crate::error::ReplicationError;
 use crate::limits::{
     INTAKE_RETRY_MS, MAX_RESYNC_RECORDS, RESYNC_BYTES_PER_SPAN, RESYNC_PATIENCE_MS, ROUTE_RETRY_MS,
@@ -42,6 +41,9 @@ pub(crate) struct ShardLog {
     pub(crate) assembler: ActorRef<AssemblerMessage>,
     pub(crate) shard: ShardId,
 }
+
+/// A trace id with its tenant.
+type TraceKey = (TenantId, TraceId);
 
 /// The records to read again, with the traces to take from each.
 type Wanted = BTreeMap<Lsn, BTreeSet<TraceKey>>;
@@ -65,7 +67,7 @@ impl Repeated {
 type Acknowledgement = oneshot::Receiver<AppendAnswer>;
 
 /// Repeated spans that may not be committed yet.
-pub(super) struct SentSpans {
+struct SentSpans {
     batch: Arc<SpanBatch>,
     rows: Arc<[u32]>,
     settings: Arc<CompiledSettings>,
@@ -73,10 +75,7 @@ pub(super) struct SentSpans {
 }
 
 /// Repeats the shard's open records. Returns when all of them are committed.
-pub(crate) async fn resync(
-    log: &ShardLog,
-    lately: &RecentVerdicts,
-) -> Result<(), ReplicationError> {
+pub(crate) async fn resync(log: &ShardLog) -> Result<(), ReplicationError> {
     let (reply, held) = oneshot::channel();
     let asked = log.assembler.cast(AssemblerMessage::TracesToResync(reply));
     asked.map_err(|_| ReplicationError::Stopping)?;
@@ -84,9 +83,6 @@ pub(crate) async fn resync(
         add_journal_verdicts(log, held.await.map_err(|_| ReplicationError::Stopping)?).await?;
     let mut wanted: Wanted = BTreeMap::new();
     let (mut verdicts, mut first) = (Vec::new(), Vec::new());
-    let owned = held.iter().filter(|trace| trace.verdict.is_some());
-    let owned = owned.map(|trace| (trace.tenant.clone(), trace.trace_id));
-    let owned: BTreeSet<TraceKey> = owned.collect();
     for trace in held {
         match trace.verdict {
             Some(verdict) if verdict.follows_drop() => first.push(verdict),
@@ -130,9 +126,7 @@ pub(crate) async fn resync(
     let mut sent = VecDeque::new();
     let mut verdicts = Vec::from_iter(verdict_records(verdicts));
     let last = verdicts.pop().unwrap_or_default();
-    let decided = recent_verdicts(lately, &log.shared, log.shard, owned).await;
-    let decided = decided.map_err(ReplicationError::Failed)?;
-    for record in verdict_records(decided).chain(verdicts) {
+    for record in verdicts {
         sent.push_back(send_verdicts(log, record)?);
         if sent.len() >= MAX_RESYNC_RECORDS
             && let Some(first) = sent.pop_front()
@@ -145,7 +139,6 @@ pub(crate) async fn resync(
     }
     // Sent even if it is empty, so that every joining replica has a record of the log after which it can resume.
     let answer = send_verdicts(log, last)?;
-    // A replica may become primary only when it knows the earlier verdicts.
     acknowledged(answer).await
 }
 
@@ -169,7 +162,7 @@ async fn add_journal_verdicts(
 }
 
 /// Repeats verdicts of the shard.
-pub(super) fn send_verdicts(
+fn send_verdicts(
     log: &ShardLog,
     verdicts: Vec<VerdictRecord>,
 ) -> Result<Acknowledgement, ReplicationError> {
@@ -181,7 +174,7 @@ pub(super) fn send_verdicts(
 }
 
 /// Waits until a record is committed.
-pub(super) async fn acknowledged(answer: Acknowledgement) -> Result<(), ReplicationError> {
+async fn acknowledged(answer: Acknowledgement) -> Result<(), ReplicationError> {
     if is_accepted(answer).await? {
         Ok(())
     } else {
@@ -197,10 +190,7 @@ async fn is_accepted(answer: Acknowledgement) -> Result<bool, ReplicationError> 
 
 /// Waits until spans are committed. While the shard refuses them they are offered again, like spans of clients. To
 /// start the resync over instead would write all of it to the journals once more.
-pub(super) async fn spans_acknowledged(
-    log: &ShardLog,
-    sent: SentSpans,
-) -> Result<(), ReplicationError> {
+async fn spans_acknowledged(log: &ShardLog, sent: SentSpans) -> Result<(), ReplicationError> {
     let SentSpans {
         batch,
         rows,
@@ -257,7 +247,7 @@ async fn send_record(
 }
 
 /// Appends spans that the shard has had already, if there are any.
-pub(super) async fn append_repeated(
+async fn append_repeated(
     log: &ShardLog,
     batch: Arc<SpanBatch>,
     rows: Vec<u32>,

@@ -1,7 +1,10 @@
 //! Bringing the replicas of shards that are led here up to date: an attachment sends the records that a follower lacks, a
 //! resync sends a joining one what the shard held before it joined.
 
-use std::collections::BTreeMap;
+use crate::limits::BEGIN_DEADLINE_MS;
+use spandrel_link::LinkClass;
+use spandrel_runtime::wire::{ShardList, shards_answer, shards_request};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ractor::ActorRef;
@@ -13,7 +16,7 @@ use super::pauses::PauseReason;
 use super::{WriterMessage, WriterState};
 use crate::error::ReplicationError;
 use crate::meters::replicas_joined;
-use crate::replication::{Attachment, CaughtUp, RecentVerdicts, ShardLog, attach, resync};
+use crate::replication::{Attachment, CaughtUp, ShardLog, attach, call_peer, resync};
 
 /// The resyncs that are under way.
 #[derive(Default)]
@@ -21,7 +24,8 @@ pub(super) struct Resyncs {
     /// One for each shard at most: its term, and how to cancel it. Replicas recognise late spans by the verdicts that come
     /// before them, so two resyncs must not mix.
     running: BTreeMap<ShardId, (Term, CancellationToken)>,
-    recent_verdicts: Arc<RecentVerdicts>,
+    /// The nodes that are being asked whether they have the history of their shards.
+    asked: BTreeSet<NodeId>,
 }
 
 impl WriterState {
@@ -135,9 +139,8 @@ impl WriterState {
         };
         let cancelled = CancellationToken::new();
         self.resyncs.running.insert(id, (term, cancelled.clone()));
-        let lately = Arc::clone(&self.resyncs.recent_verdicts);
         self.shared.spawn_job("resync", async move {
-            let (writer, done) = (log.writer.clone(), resync(&log, &lately));
+            let (writer, done) = (log.writer.clone(), resync(&log));
             let done = cancelled.run_until_cancelled(done).await;
             let mut done =
                 done.unwrap_or_else(|| Err(ReplicationError::failed("another term has begun")));
@@ -149,6 +152,43 @@ impl WriterState {
             }
             let _ = writer.cast(WriterMessage::Resynced(id, term, joined, done.is_ok()));
         });
+    }
+
+    /// Asks the complete replicas whether they have inherited the history of their shards.
+    pub(super) fn ask_for_history(&mut self, myself: &ActorRef<WriterMessage>) {
+        let mut waiting: BTreeMap<NodeId, Vec<(ShardId, Term, u64)>> = BTreeMap::new();
+        for (shard, primary) in self.shards.all_led() {
+            for (node, attempt) in primary.without_history() {
+                waiting
+                    .entry(node)
+                    .or_default()
+                    .push((shard, primary.term, attempt));
+            }
+        }
+        waiting.retain(|node, _| self.resyncs.asked.insert(*node));
+        for (node, mut joined) in waiting {
+            let (link, writer) = (Arc::clone(&self.link), myself.clone());
+            self.shared.spawn_job("history", async move {
+                let shards = joined.iter().map(|(shard, ..)| shard.0.into()).collect();
+                let request = shards_request::Body::HasHistory(ShardList { shards });
+                let answer = call_peer((&*link, node), request, LinkClass::Bulk, BEGIN_DEADLINE_MS);
+                let having = match answer.await {
+                    Ok(shards_answer::Body::HasHistory(having)) => having.shards,
+                    _ => Vec::new(),
+                };
+                joined.retain(|(shard, ..)| having.contains(&shard.0.into()));
+                let _ = writer.cast(WriterMessage::HasHistory(node, joined));
+            });
+        }
+    }
+
+    pub(super) fn has_history(&mut self, node: NodeId, joined: &[(ShardId, Term, u64)]) {
+        self.resyncs.asked.remove(&node);
+        for &(shard, term, attempt) in joined {
+            if let Some(primary) = self.shards.led_mut(shard).filter(|led| led.term == term) {
+                primary.has_history(node, attempt);
+            }
+        }
     }
 
     /// A resync has ended.

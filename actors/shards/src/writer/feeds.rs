@@ -170,6 +170,7 @@ impl WriterState {
             }
         }
         self.attach_replicas(myself);
+        self.ask_for_history(myself);
         for shard in self.shards.ids() {
             self.start_resync(myself, shard);
         }

@@ -1,7 +1,5 @@
 //! Serves the keeper when it changes the owners of a shard: reports the shard's progress, and pauses its writes.
 
-use std::sync::atomic::Ordering;
-
 use spandrel_cluster::{Replica, ReplicaPhase, ShardProgress};
 use spandrel_model::ids::{NodeId, ShardId, Term};
 
@@ -75,7 +73,7 @@ impl WriterState {
                 complete: nodes(&|replica| replica.complete),
                 diverged: nodes(&|replica| replica.diverged),
                 caught_up: nodes(&|replica| replica.phase == ReplicaPhase::Live),
-                recalls: self.shared.gauges.recalls[usize::from(shard.0)].load(Ordering::Relaxed),
+                with_history: nodes(&|replica| replica.has_history),
             }
         });
         progress.collect()

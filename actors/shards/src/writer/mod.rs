@@ -82,6 +82,8 @@ pub(crate) enum WriterMessage {
     Attached(NodeId, Box<Attachment>, Result<CaughtUp, bool>),
     /// A resync of replicas that joined in these attempts has ended; the flag says whether it succeeded.
     Resynced(ShardId, Term, Vec<(NodeId, u64)>, bool),
+    /// A node has the history of these shards, which it has joined in these terms and attempts.
+    HasHistory(NodeId, Vec<(ShardId, Term, u64)>),
     /// Frames of a primary on another node.
     Replicate(Box<Replication>),
     /// A primary on another node begins a term with this follower, by the map of this epoch.
@@ -217,6 +219,7 @@ impl Actor for Writer {
             WriterMessage::Resynced(shard, term, nodes, done) => {
                 state.resynced(shard, term, &nodes, done);
             }
+            WriterMessage::HasHistory(node, joined) => state.has_history(node, &joined),
             WriterMessage::Replicate(replication) => state.replicate(*replication),
             WriterMessage::Begin(from, epoch, shards, reply) => {
                 state.followed.early.push((epoch, (from, shards, reply)));

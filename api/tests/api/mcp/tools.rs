@@ -99,19 +99,6 @@ async fn differences_name_the_faulty_version_or_say_that_nothing_was_compared() 
 }
 
 #[tokio::test]
-async fn a_search_says_that_a_kept_trace_may_lack_its_dropped_spans() {
-    for may_lack_drops in [false, true] {
-        let node = Node::start(Fake {
-            may_lack_drops,
-            ..Fake::default()
-        })
-        .await;
-        let (_, left_out) = call(&node, "search_traces", json!({})).await;
-        assert_eq!(left_out.contains("were dropped before"), may_lack_drops);
-    }
-}
-
-#[tokio::test]
 async fn a_cursor_never_skips_traces_that_were_left_out() {
     let node = with_stock((0..70).map(|number| {
         let mut one = stored(number, number.into(), 30);

@@ -72,7 +72,6 @@ impl Query for Fake {
                     request.include_dropped && request.filter.from < self.dropped_since;
                 let mut answer = stock.search(request);
                 answer.receipt.dropped_since = self.dropped_since;
-                answer.receipt.may_lack_drops = self.may_lack_drops;
                 let reason = has_expired.then(|| self.lost_drops.to_owned());
                 answer
                     .receipt
@@ -94,7 +93,6 @@ impl Query for Fake {
                 traces: vec![trace],
                 receipt: Receipt {
                     dropped_since: self.dropped_since,
-                    may_lack_drops: self.may_lack_drops,
                     ..receipt()
                 },
             })

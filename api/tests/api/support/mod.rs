@@ -104,7 +104,6 @@ pub struct Fake {
     pub lost_drops: &'static str,
     /// The reason for which surveys lack some dropped traces.
     pub gap_in_drops: Option<String>,
-    pub may_lack_drops: bool,
     pub access: Arc<FakeAccess>,
     /// The authors of changes.
     pub authors: Mutex<Vec<Author>>,
@@ -139,7 +138,6 @@ impl Default for Fake {
             dropped_since: UnixNanos(0),
             gap_in_drops: None,
             lost_drops: spandrel_model::search::DROPS_HAVE_EXPIRED,
-            may_lack_drops: false,
             access: Arc::default(),
             authors: Mutex::default(),
             settings: Mutex::default(),
@@ -188,7 +186,6 @@ pub fn receipt() -> Receipt {
         dropped_since: UnixNanos(0),
         cold: None,
         store_unchecked: false,
-        may_lack_drops: false,
     }
 }
 

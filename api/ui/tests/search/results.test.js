@@ -160,9 +160,9 @@ test("an empty result says so beside a doubt", () =>
   stage.withPage(async (page) => {
     await page.route(/traces\/search/, async (route) => {
       const json = await (await route.fetch()).json();
-      json.receipt.mayLackDrops = true;
+      json.receipt.storeUnchecked = true;
       await route.fulfill({ json });
     });
     await page.goto("/?service=nobody");
-    await page.getByText(/No traces match.*has not answered/).waitFor();
+    await page.getByText(/No traces match.*has not reached its cold store/).waitFor();
   }));

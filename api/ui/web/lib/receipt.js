@@ -4,8 +4,6 @@ import { dayOf, timeOfDay, ZONE } from "./format.js";
 
 const STORE_UNCHECKED =
   "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
-const MAY_LACK_DROPS =
-  "A trace may lack spans that were dropped before a late one kept it, because a node has not answered.";
 const DROPS_HAVE_EXPIRED =
   "dropped traces of this time are older than the recovery window, and are no longer known";
 
@@ -15,11 +13,7 @@ const DROPS_HAVE_EXPIRED =
  */
 export function missing(receipt) {
   if (receipt.complete) {
-    const doubts = [
-      receipt.storeUnchecked && STORE_UNCHECKED,
-      receipt.mayLackDrops && MAY_LACK_DROPS,
-    ];
-    return doubts.filter(Boolean).join(" ") || null;
+    return receipt.storeUnchecked ? STORE_UNCHECKED : null;
   }
   const today = dayOf(Date.now());
   // A reason is given once, however many nodes and hours it applies to.

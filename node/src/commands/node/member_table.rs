@@ -68,7 +68,7 @@ fn copying(node: &ClusterNode) -> Option<String> {
     let (label, work) = if copying.is_move {
         ("MOVING ", "takes hours from fuller disks")
     } else {
-        ("COPYING", "makes the copies that older data lacks")
+        ("COPYING", "copies journals and older data")
     };
     let left = match copying.seconds_left {
         None => String::new(),
@@ -340,7 +340,7 @@ pub(super) mod tests {
         view.nodes[1].copying = copying(true, 150);
         let shown = render(&view);
         let lines = [
-            "COPYING     node 1 makes the copies that older data lacks: 40 %, 3.0 MiB so far, about 3 hours left",
+            "COPYING     node 1 copies journals and older data: 40 %, 3.0 MiB so far, about 3 hours left",
             "MOVING      node 2 takes hours from fuller disks: 40 %, 3.0 MiB so far, about 2 minutes left",
         ];
         assert_eq!(Vec::from_iter(shown.lines().skip(4)), lines);

@@ -117,7 +117,6 @@ fn append(found: &mut SearchResponse, mut page: SearchResponse) {
     add_new(&mut sum.missing, added.missing);
     sum.complete &= added.complete;
     sum.store_unchecked |= added.store_unchecked;
-    sum.may_lack_drops |= added.may_lack_drops;
     sum.inspected_spans = sum.inspected_spans.saturating_add(added.inspected_spans);
     sum.inspected_bytes = sum.inspected_bytes.saturating_add(added.inspected_bytes);
     sum.cold = sum

@@ -22,10 +22,10 @@ use spandrel_model::search::{
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::traceql;
 
-use crate::check::p3_apart::tenants_are_apart;
 use super::names::lists_are_whole;
 use super::series::series_are_exact;
 use super::truth::{TrueTrace, Truth, Wanted, expired};
+use crate::check::p3_apart::tenants_are_apart;
 use crate::check::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
 use crate::limits::{MAX_SEARCH_PAGES, NARROW_PAGE, SEARCH_PAGE, SEARCH_TIMEOUT_MS, WIDE_PAGE};
 use crate::model::{NOTE, note};

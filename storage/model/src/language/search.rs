@@ -320,8 +320,6 @@ pub struct Receipt {
     /// The node has not reached its cold store since its start. If it runs from a backup, the store may have hours that it
     /// does not know.
     pub store_unchecked: bool,
-    /// A trace that a late span has kept may lack the spans that were dropped at first: a node is down.
-    pub may_lack_drops: bool,
 }
 
 /// The work of a query in the cold tier.
@@ -373,7 +371,6 @@ impl Receipt {
     /// Adds the receipt of another answer: its counters, its missing parts, and its watermark if that is older.
     pub fn add(&mut self, other: Self) {
         self.store_unchecked |= other.store_unchecked;
-        self.may_lack_drops |= other.may_lack_drops;
         self.index_watermark = self.index_watermark.min(other.index_watermark);
         self.inspected_spans = self.inspected_spans.saturating_add(other.inspected_spans);
         self.inspected_bytes = self.inspected_bytes.saturating_add(other.inspected_bytes);

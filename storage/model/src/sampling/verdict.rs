@@ -79,7 +79,7 @@ impl Trigger {
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct LimiterReading {
-    /// The limiter, by its ordinal in the compiled policy; 253 for a [`RecallMark`]; 254 for the tenant's budget; 255 for
+    /// The limiter, by its ordinal in the compiled policy; 253 in stored records, where it means nothing; 254 for the tenant's budget; 255 for
     /// the sampling probability reported by earlier samplers.
     pub limiter: u8,
     /// Its level before the decision: thousandths of a token for buckets, otherwise a probability in 2^-32.
@@ -166,48 +166,16 @@ impl VerdictRecord {
     }
 }
 
-/// Why the primary repeats the keep of a trace of which other nodes may have earlier spans.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecallMark {
-    /// It has yet to fetch them.
-    Pending = 0,
-    /// It has no room to wait for them, nor perhaps for those of earlier keeps.
-    GivenUp = 1,
-    /// It has yet to learn whether there are any.
-    Doubted = 2,
-}
-
 impl VerdictRecord {
-    /// The same keep with this mark alone, or with none.
+    /// The keep as a primary repeats it once the spans that it has read are in blocks. A replica that learns of the keep
+    /// only now stores just the later spans.
     #[must_use]
-    pub fn marked(&self, mark: Option<RecallMark>) -> Self {
-        let mut keep = self.clone();
-        keep.limiters
-            .retain(|reading| reading.limiter != RECALL_READING);
-        keep.limiters.extend(mark.map(|mark| LimiterReading {
-            limiter: RECALL_READING,
-            level: mark as u64,
-        }));
-        keep
-    }
-
-    /// The mark of a repeated keep.
-    #[must_use]
-    pub fn recall_mark(&self) -> Option<RecallMark> {
-        let reading = self
-            .limiters
-            .iter()
-            .find(|reading| reading.limiter == RECALL_READING)?;
-        Some(match reading.level {
-            0 => RecallMark::Pending,
-            2 => RecallMark::Doubted,
-            _ => RecallMark::GivenUp,
-        })
+    pub fn without_references(mut self) -> Self {
+        self.references.clear();
+        self
     }
 }
 
-/// [`LimiterReading::limiter`] of a [`RecallMark`].
-const RECALL_READING: u8 = 253;
 /// [`LimiterReading::limiter`] of the budget's factor. It is recorded only if it is below 1 and a policy keeps the trace.
 pub(crate) const BUDGET_READING: u8 = 254;
 /// [`VerdictRecord::policy`] when the trace was dropped because no policy voted, or by the tenant's budget.

@@ -1,5 +1,5 @@
-//! Takes the spans of erased traces out of a frame. Its records stay, even without spans, because their numbers must have no
-//! gaps. So do its verdicts, which have nothing that a client has sent but the id.
+//! Takes records, or the spans of erased traces, out of a frame. The records of erased traces stay, even without spans,
+//! because their numbers must have no gaps. So do their verdicts, which have nothing that a client has sent but the id.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use super::scan::ScanWriter;
 use super::{Body, Frame};
 use crate::compression::FrameCompressor;
 use crate::journal::error::JournalError;
+use crate::journal::record::RecordHead;
 use crate::journal::wire::put_difference;
 use crate::limits::REWRITTEN_FRAME_LEVEL;
 use crate::wire::put_bytes;
@@ -54,8 +55,20 @@ impl Frame {
         had_any
     }
 
+    /// Keeps readers from the other records.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&RecordHead) -> bool) {
+        let records = self.heads.drain(..).zip(self.bodies.drain(..));
+        let records = Vec::from_iter(records.filter(|(head, _)| is_wanted(head)));
+        (self.heads, self.bodies) = records.into_iter().unzip();
+    }
+
     /// Encodes what its readers see, with only the resources and scopes of these spans.
     pub(crate) fn encode(&self) -> Result<EncodedFrame, JournalError> {
+        Ok(self.encode_unfiltered()?.with_filter(filter_of(self)))
+    }
+
+    /// The same without a filter of its values.
+    pub(crate) fn encode_unfiltered(&self) -> Result<EncodedFrame, JournalError> {
         let (mut raw, mut directory, mut received_before) = (Vec::new(), Vec::new(), 0);
         let (mut tenants, mut contexts) = (Numbers::<&TenantId>::new(), Numbers::new());
         for (record, (head, body)) in self.heads.iter().zip(&self.bodies).enumerate() {
@@ -107,7 +120,7 @@ impl Frame {
         raw.append(&mut directory);
 
         let compressor = FrameCompressor::new(REWRITTEN_FRAME_LEVEL);
-        let frame = EncodedFrame::compress(
+        EncodedFrame::compress(
             &mut compressor.map_err(JournalError::io("start zstd"))?,
             &raw,
             tail_offset,
@@ -115,7 +128,6 @@ impl Frame {
             self.ranges(),
             self.verdict_keys()?,
             &mut ScanWriter::default(),
-        )?;
-        Ok(frame.with_filter(filter_of(self)))
+        )
     }
 }

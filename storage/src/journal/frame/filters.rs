@@ -66,6 +66,15 @@ impl FrameFilters {
         }
     }
 
+    /// Notes that frames were inherited, which come without filters.
+    pub(crate) fn fill_inherited(&mut self) {
+        self.unfilled = match self.unfilled {
+            Unfilled::All => Unfilled::All,
+            Unfilled::Before(id) => Unfilled::Before(id.max(FrameId::BEFORE_OWN)),
+            Unfilled::None => Unfilled::Before(FrameId::BEFORE_OWN),
+        };
+    }
+
     /// Removes the filters of trimmed frames.
     pub(crate) fn remove_up_to(&mut self, last: FrameId) {
         while self

@@ -16,6 +16,7 @@ use crate::journal::error::{Corruption, JournalError};
 use crate::journal::frame::Frame;
 use crate::journal::frame::encoded::VerdictKey;
 use crate::journal::frame::filters::FrameFilters;
+use crate::journal::inherited::Inherited;
 use crate::journal::journal::{Journal, Writer, corrupt, slice_settings};
 use crate::journal::options::JournalOptions;
 use crate::journal::record::{FrameId, RecordKind};
@@ -71,6 +72,7 @@ impl Journal {
         };
         found.repair(&repair, &files.set_aside)?;
         let checkpoints = CheckpointFile::open(disk.as_ref(), dir, &mut found.corrupt)?;
+        let inherited = Inherited::open(disk.as_ref(), dir, &options, &mut found.corrupt)?;
         let (frame_cache_bytes, filter_bytes) = (options.frame_cache_bytes, options.filter_bytes);
         let writer = found.take_writer();
         options.boot = options.boot.max(found.last_boot()? + 1);
@@ -79,6 +81,9 @@ impl Journal {
             dir: dir.to_owned(),
             options,
             slices: RwLock::new(found.slices),
+            next_inherited: inherited.next_number().into(),
+            inherited: RwLock::new(inherited),
+            inheritance: Mutex::new(None),
             writer: Mutex::new(writer),
             upkeep: Mutex::new(()),
             last_lsns: RwLock::new(found.known.lsns),

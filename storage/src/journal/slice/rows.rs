@@ -6,6 +6,7 @@ use redb::TableDefinition;
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
 use spandrel_model::varint::put_varint;
 
+use crate::journal::frame::encoded::EncodedFrame;
 use crate::journal::record::LsnRange;
 use crate::wire::Wire;
 
@@ -62,6 +63,15 @@ pub(crate) struct FrameRow {
 }
 
 impl FrameRow {
+    pub(crate) fn of(frame: &EncodedFrame, committed_at: UnixNanos) -> Self {
+        Self {
+            committed_at,
+            kinds: frame.kinds(),
+            bytes: frame.bytes().len() as u64,
+            ranges: frame.ranges().to_vec(),
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = self.committed_at.0.to_le_bytes().to_vec();
         out.push(self.kinds);

@@ -17,7 +17,6 @@ use super::SearchRound;
 use super::merge::least_reached;
 use super::page::{FoundPage, Reached};
 use crate::coordinator::{Holders, Reply};
-use crate::coverage::Gap;
 use crate::limits::COMPARED_TRACES;
 use crate::plan::NodePart;
 
@@ -162,10 +161,8 @@ impl Comparing<'_> {
                 Ok(Some(answer)) => {
                     // Damage that the search has met is in the receipt, unless another holder has answered instead.
                     let is_known = self.holders.status.damaged.contains_key(&reply.node);
-                    // So are the drops that a node has never had, unless others have them.
-                    let drops = Gap::EarlierDrops.to_string();
                     is_answered &= answer.value.reached == Reached::End
-                        && answer.receipt.missing.iter().all(|one| one.reason == drops)
+                        && answer.receipt.is_complete()
                         && (answer.damage.is_none() || is_known);
                     receipt.add(Receipt {
                         missing: Vec::new(),

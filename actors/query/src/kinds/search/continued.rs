@@ -40,7 +40,6 @@ impl<'a> Continuing<'a> {
             tenant,
             from: UnixNanos(asked.from),
             wanted: WantedDivided {
-                include_dropped: asked.include_dropped,
                 checked_to: UnixNanos(asked.checked_to),
                 is_of_series: asked.is_of_series,
             },
@@ -78,7 +77,6 @@ impl ClusterQuery for Continuing<'_> {
             let question = ContinuedQuestion {
                 part: Some(encode_part(&peer.share.part)),
                 from: self.from.0,
-                include_dropped: self.wanted.include_dropped,
                 checked_to: self.wanted.checked_to.0,
                 is_of_series: self.wanted.is_of_series,
             };
@@ -95,10 +93,7 @@ impl ClusterQuery for Continuing<'_> {
                             .into_iter()
                             .zip(answer.starts.into_iter().map(UnixNanos))
                             .collect(),
-                        Receipt {
-                            may_lack_drops: answer.may_lack_drops,
-                            ..Receipt::default()
-                        },
+                        Receipt::default(),
                     )
                 }),
                 other => other.and(Err(WRONG_ANSWER)),
@@ -112,15 +107,6 @@ pub(crate) fn encode_continued(found: &Part<LatestStarts>) -> ContinuedAnswer {
         ids: encode_ids(&Vec::from_iter(found.value.keys().copied())),
         starts: found.value.values().map(|start| start.0).collect(),
         is_cut: found.damage.is_some() || !found.receipt.is_complete(),
-        may_lack_drops: found.receipt.may_lack_drops,
-    }
-}
-
-impl Coordinator {
-    /// Whether former replicas may have dropped spans of a range that ends at this time.
-    pub(crate) fn has_scattered_drops(&self, to: UnixNanos) -> bool {
-        let local = self.local();
-        local.is_within_window(to) && !local.window().scattered(&self.state()).is_empty()
     }
 }
 
@@ -134,8 +120,6 @@ pub(crate) struct ContinuedTraces {
     pub(crate) matching: Vec<FoundTrace>,
     /// The holders that have not named all.
     missing: Vec<MissingPart>,
-    /// See [`Receipt::may_lack_drops`].
-    may_lack_drops: bool,
 }
 
 impl ContinuedTraces {
@@ -151,7 +135,6 @@ impl ContinuedTraces {
             tenant: &request.tenant,
             from: if filter.overlaps { UnixNanos(0) } else { first },
             wanted: WantedDivided {
-                include_dropped: request.include_dropped,
                 checked_to: filter.to,
                 is_of_series: false,
             },
@@ -174,18 +157,13 @@ impl ContinuedTraces {
     ) -> Self {
         let (local, state, mut traces) =
             (coordinator.local(), coordinator.state(), Self::default());
-        let is_scattered =
-            || !uneven_shards(&state).is_empty() || !local.window().scattered(&state).is_empty();
         let first_hour = first_bucket(first, local.bucket_nanos());
         // Late spans whose lookup has failed may continue a trace of any hour.
         let has_moved = local.has_moved(Bucket(0));
-        if !has_moved && (coordinator.has_no_peers() || !is_scattered()) {
+        if !has_moved && (coordinator.has_no_peers() || uneven_shards(&state).is_empty()) {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
-        if question.wanted.include_dropped {
-            holders.include_drops();
-        }
         // Any replica may count a split shard, and they differ in their entries.
         if question.wanted.is_of_series && !split_shards(&state, first_hour).is_empty() {
             holders.choice = HolderChoice::All;
@@ -208,7 +186,6 @@ impl ContinuedTraces {
         if traces.unjudged.extract_if(.., is_futile).count() > 0 {
             coordinator.note_unfetched(&mut receipt);
         }
-        traces.may_lack_drops = receipt.may_lack_drops && coordinator.has_scattered_drops(to);
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }
@@ -292,7 +269,6 @@ impl ContinuedTraces {
 
     /// Says that some may be missing, unless the query has met the cause too.
     pub(crate) fn conclude(self, receipt: &mut Receipt) {
-        receipt.may_lack_drops |= self.may_lack_drops;
         if receipt.is_complete() {
             add_missing(&mut receipt.missing, self.missing);
         }

@@ -42,8 +42,6 @@ pub(crate) struct Fetched {
     pub(crate) state: TraceState,
     pub(crate) decision: Option<DecisionView>,
     extent: Option<TraceExtent>,
-    /// A journal that was not read may have further spans.
-    may_lack_drops: bool,
     _paid: Paid,
 }
 
@@ -136,7 +134,7 @@ impl Fetching<'_> {
         let work = Arc::new(work);
         let fetches = traces.into_iter().map(|(trace_id, spans)| {
             let work = Arc::clone(&work);
-            let (mut reads, mut may_lack_drops) = (ColdReads::default(), false);
+            let mut reads = ColdReads::default();
             async move {
                 let done = async {
                     (Instant::now() < deadline).then_some(()).ok_or(Gap::Time)?;
@@ -145,19 +143,17 @@ impl Fetching<'_> {
                     let Some(trace) = fetched.await.map_err(|_| Gap::Time)?? else {
                         return Ok(None);
                     };
-                    may_lack_drops = trace.may_lack_drops;
                     let shared = &self.coordinator.local().shared;
                     let done = stoppable(shared, deadline, move || work(trace_id, &trace));
                     done.await.ok_or(Gap::Time)?.map(Some)
                 };
                 let done: Result<_, Fault> = done.await;
-                (trace_id, done, reads, may_lack_drops)
+                (trace_id, done, reads)
             }
         });
         let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
         let (mut too_large, mut used) = (None, ColdReads::default());
-        while let Some((trace_id, judged, reads, may_lack_drops)) = fetches.next().await {
-            receipt.may_lack_drops |= may_lack_drops;
+        while let Some((trace_id, judged, reads)) = fetches.next().await {
             if reads.requests > 0 {
                 // The query has counted these archives.
                 let reads = ColdReads {
@@ -231,7 +227,6 @@ impl Fetching<'_> {
             state: answer.state,
             decision: answer.decision,
             extent: answer.extent,
-            may_lack_drops: !found.unread.is_empty(),
             _paid: paid,
         }))
     }

@@ -138,9 +138,6 @@ impl Coordinator {
             None,
             (local.first_arrival(&request.filter), request.filter.to),
         );
-        if request.include_dropped {
-            holders.include_drops();
-        }
         let mut receipt = Receipt::empty(request.filter.from, request.filter.to);
         let mut progress = Progress {
             order: request.order,

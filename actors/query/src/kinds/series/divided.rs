@@ -42,7 +42,6 @@ impl Coordinator {
             tenant: &request.tenant,
             from: range.0,
             wanted: WantedDivided {
-                include_dropped: false,
                 checked_to: range.1,
                 is_of_series: true,
             },

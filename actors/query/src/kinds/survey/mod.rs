@@ -36,12 +36,8 @@ impl Coordinator {
         request: &SurveyRequest,
         deadline: Instant,
     ) -> Result<SurveyAnswer, PortError> {
-        let (mut search, mut fetched) = (
-            request.search(),
-            Receipt::empty(request.filter.from, request.filter.to),
-        );
-        // The newest verdict on a dropped trace covers all its spans.
-        search.include_dropped = request.dropped == DroppedTraces::Included;
+        let search = request.search();
+        let mut fetched = Receipt::empty(request.filter.from, request.filter.to);
         let mut continued = ContinuedTraces::ask(
             self,
             &search,

@@ -44,7 +44,6 @@ pub(crate) fn encode_trace(trace: OpenedTrace) -> wire::TraceAnswer {
             missing: encode_missing(&part.missing),
             decision: part.head.decision.as_ref().map(encode_decision),
             is_in_doubt: part.head.is_in_doubt,
-            may_miss_drop: part.head.may_miss_drop,
             span_count: part.head.span_count,
             extent: part.head.extent.map(|extent| wire::TraceExtent {
                 start: extent.start.0,
@@ -78,7 +77,6 @@ pub(crate) fn decode_trace(answer: wire::TraceAnswer) -> Result<OpenedTrace, Mal
                     state: decode_state(part.state)?,
                     decision: part.decision.as_ref().map(decode_decision).transpose()?,
                     is_in_doubt: part.is_in_doubt,
-                    may_miss_drop: part.may_miss_drop,
                     span_count: part.span_count,
                     extent: part.extent.map(|extent| TraceExtent {
                         start: UnixNanos(extent.start),

@@ -25,7 +25,7 @@ use self::merged_reader::MergedReader;
 use self::message::{OpenedTrace, decode_trace};
 use self::parts::{
     Answers, expired_spans, merge_absences, merged_head, missing_commit,
-    overrule_outdated_decisions, removed_journal, unread_journals,
+    overrule_outdated_decisions,
 };
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerFuture, RemoteReader, WRONG_ANSWER,
@@ -33,7 +33,6 @@ use crate::coordinator::{
 };
 use crate::coverage::{ALL_TIMES, Part, Times};
 use crate::message::encode_part;
-use crate::plan::HolderChoice;
 use crate::store::{FoundPart, Reading, Store, TracePart};
 
 /// The question for a trace.
@@ -59,7 +58,7 @@ impl Fetch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Marks {
     Shown,
-    /// For a node that stores the spans again. All holders are asked, and each piece of data must be reached.
+    /// For a node that counts the spans. Each piece of data must be reached.
     None,
 }
 
@@ -123,8 +122,6 @@ impl ClusterQuery for Fetch {
 /// The result of a fetch.
 pub(crate) struct Gathered {
     pub(crate) lookup: TraceLookup,
-    /// The journals that were not read, if they may have dropped spans of the trace.
-    pub(crate) unread: Vec<MissingPart>,
     /// The use of the cold store.
     pub(crate) reads: ColdReads,
 }
@@ -132,22 +129,9 @@ pub(crate) struct Gathered {
 impl Coordinator {
     /// Fetches a trace from all nodes and archives that may have spans of it.
     pub(crate) async fn fetch(&self, fetch: Fetch, marks: Marks) -> Result<Gathered, PortError> {
-        let (tenant, trace_id) = (fetch.tenant.clone(), fetch.trace_id);
-        let mut found = self.gather_parts(fetch, marks).await?;
-        if !found.unread.is_empty()
-            && Box::pin(self.others_have_all_drops(&tenant, trace_id, &found.unread)).await
-        {
-            found.unread.clear();
-        }
-        Ok(found)
-    }
-
-    /// The same with fewer questions: it also names unread journals whose drops other nodes have.
-    async fn gather_parts(&self, fetch: Fetch, marks: Marks) -> Result<Gathered, PortError> {
         if self.is_erased(&fetch.tenant, fetch.trace_id) {
             return Ok(Gathered {
                 lookup: TraceLookup::Absent(TraceAbsence::Erased),
-                unread: Vec::new(),
                 reads: ColdReads::default(),
             });
         }
@@ -157,15 +141,7 @@ impl Coordinator {
             Holders::new(self, Some(shard), ALL_TIMES),
             Answers::new(self, shard, stale_map),
         );
-        if marks == Marks::None {
-            holders.choice = HolderChoice::All;
-        }
         answers.add(holders.ask(&fetch, deadline).await?);
-        if !answers.is_kept_at_once() && !self.has_no_peers() && !holders.unasked(shard).is_empty()
-        {
-            holders.include_drops();
-            answers.add(holders.ask(&fetch, deadline).await?);
-        }
         answers
             .check(&holders, marks)
             .map_err(|error| error.with_tenant(&fetch.tenant))?;
@@ -173,7 +149,6 @@ impl Coordinator {
             let absence = merge_absences(answers.absences, self.local().is_store_unchecked());
             return Ok(Gathered {
                 lookup: TraceLookup::Absent(absence),
-                unread: Vec::new(),
                 reads: holders.reads,
             });
         }
@@ -200,25 +175,15 @@ impl Coordinator {
             Marks::Shown => missing.extend(missing_commit(&parts, shard)),
             Marks::None => head.probability = CERTAIN,
         }
-        let mut unread = if head.may_miss_drop || head.may_have_been_dropped() {
-            unread_journals(&holders, shard)
-        } else {
-            Vec::new()
-        };
-        let expired = expired_spans(self, shard, &head).filter(|_| marks == Marks::Shown);
-        let cause = (unread.first().cloned())
-            .or_else(|| match expired {
-                // A holder may have named the cause.
-                Some(part) => missing.is_empty().then_some(part),
-                None => removed_journal(&holders, shard),
-            })
-            .filter(|_| head.may_have_been_dropped());
+        // A holder may have named the cause.
+        let is_unexplained = marks == Marks::Shown && missing.is_empty();
+        let cause = expired_spans(self, shard, &head)
+            .filter(|_| is_unexplained && head.may_have_been_dropped());
         parts.retain(|part| part.found.has_spans);
         let (is_cold, reads) = (parts.iter().any(|part| part.is_shared), holders.reads);
         let mut reader = MergedReader::new((fetch, holders), parts, &head);
         let is_short = cause.is_some() && reader.read_ahead().await? < head.span_count;
         missing.extend(cause.filter(|_| is_short));
-        unread.retain(|_| is_short || head.may_miss_drop);
         let answer = TraceAnswer {
             state: head.state,
             missing,
@@ -230,7 +195,6 @@ impl Coordinator {
         };
         Ok(Gathered {
             lookup: TraceLookup::Found(answer),
-            unread,
             reads,
         })
     }

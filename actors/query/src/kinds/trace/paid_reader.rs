@@ -49,9 +49,6 @@ impl Coordinator {
             let TraceLookup::Found(mut found) = fetched.lookup else {
                 return Ok(fetched.lookup);
             };
-            if found.is_complete() {
-                found.missing = fetched.unread;
-            }
             let spans = found.span_count;
             let mut first = None;
             if spans < LARGE_TRACE_SPANS {

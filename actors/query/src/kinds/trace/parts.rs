@@ -13,9 +13,7 @@ use super::Marks;
 use crate::coordinator::{Coordinator, Holders, Reply, Scattered};
 use crate::coverage::missing_in;
 use crate::limits::HOLDERS_RETRY_MS;
-use crate::store::{FirstKeep, FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart};
-
-const SILENT_JOURNAL: &str = "spans of this trace that were dropped may be in the journal of an earlier replica, which did not answer";
+use crate::store::{FirstKeep, FoundPart, TraceHead, TracePart};
 
 /// One holder's part of a trace.
 pub(crate) struct HolderPart {
@@ -98,15 +96,6 @@ impl Answers {
         }
     }
 
-    /// Whether the trace is kept, and was never dropped. Otherwise only the journal of an earlier replica may have some spans.
-    pub(crate) fn is_kept_at_once(&self) -> bool {
-        let heads = || self.parts.iter().map(|part| &part.found.head);
-        !heads().any(|head| head.may_miss_drop)
-            && heads().any(|head| {
-                head.state == TraceState::Kept && !head.is_in_doubt && !head.may_have_been_dropped()
-            })
-    }
-
     /// Fails if what is missing leaves nothing to show, or only the state that late spans of a kept trace have got.
     pub(crate) fn check(&mut self, holders: &Holders, marks: Marks) -> Result<(), PortError> {
         let is_listed = self.parts.iter().any(|part| part.is_shared);
@@ -136,12 +125,6 @@ impl Answers {
                 self.silent_primary
                     .map(|node| missing_in(self.shard, node, reason(node))),
             );
-            let is_recoverable = |one: &TraceAbsence| matches!(one, TraceAbsence::Dropped(drop) if drop.recoverable_until > Some(holders.coordinator.now()));
-            if self.absences.iter().any(is_recoverable) && !holders.unasked(self.shard).is_empty() {
-                let unread = unread_journals(holders, self.shard).into_iter();
-                self.missing
-                    .extend(unread.chain(removed_journal(holders, self.shard)).take(1));
-            }
         }
         let is_needed = self.parts.is_empty() || (marks == Marks::None && self.is_unreached);
         let Some(MissingPart { reason, .. }) = self.missing.first().filter(|_| is_needed) else {
@@ -166,20 +149,6 @@ impl Answers {
     }
 }
 
-/// The missing parts for the nodes that may have dropped spans in a shard, and have not answered.
-pub(crate) fn unread_journals(holders: &Holders, shard: ShardId) -> Vec<MissingPart> {
-    let unasked = holders.unasked(shard);
-    let lacks_only_blocks = |node| {
-        let error = holders.status.failed.get(node);
-        error.is_some_and(|error| error.contains(ONLY_IN_BLOCKS))
-    };
-    let nodes = holders.former_holders(shard);
-    let unread = nodes
-        .iter()
-        .filter(|node| unasked.contains(node) && !lacks_only_blocks(*node));
-    Vec::from_iter(unread.map(|node| missing_in(shard, *node, SILENT_JOURNAL)))
-}
-
 /// The missing part for the dropped spans of a trace that began before the recovery window. Their journal may have been the
 /// only one with a record of them.
 pub(crate) fn expired_spans(
@@ -189,12 +158,6 @@ pub(crate) fn expired_spans(
 ) -> Option<MissingPart> {
     let is_recent = coordinator.local().is_within_window(head.extent?.start);
     (!is_recent).then(|| missing_in(shard, coordinator.parts.node, DROPS_HAVE_EXPIRED))
-}
-
-/// The missing part for the journal of a node that has left the cluster.
-pub(crate) fn removed_journal(holders: &Holders, shard: ShardId) -> Option<MissingPart> {
-    let own = holders.coordinator.parts.node;
-    (holders.has_lost_a_member()).then(|| missing_in(shard, own, SILENT_JOURNAL))
 }
 
 /// Merges the responses of nodes without the trace: the newest drop, or else the latest of the times since which they
@@ -292,7 +255,6 @@ pub(crate) fn merged_head(parts: &mut [HolderPart]) -> TraceHead {
         state,
         decision,
         is_in_doubt: false,
-        may_miss_drop: heads().any(|head| head.may_miss_drop),
         span_count: heads()
             .map(|head| head.span_count)
             .max()
@@ -305,8 +267,6 @@ pub(crate) fn merged_head(parts: &mut [HolderPart]) -> TraceHead {
     }
 }
 
-/// Gives dropped parts the newest drop that any node knows, with or without its spans.
-///
 /// A former primary may have replayed a keep that was never committed. That is so if its successor has dropped the trace
 /// since, or has not decided it yet: then the part gets that state.
 pub(crate) fn overrule_outdated_decisions(
@@ -322,13 +282,6 @@ pub(crate) fn overrule_outdated_decisions(
     let drops = in_state(TraceState::Dropped).filter_map(|part| part.found.head.decision.clone());
     absences.extend(drops.map(TraceAbsence::Dropped));
     let newest = merge_absences(absences, false);
-    // A former replica has the spans, but may not know that the last drop was committed.
-    for part in parts.iter_mut() {
-        if let (TraceState::Dropped, TraceAbsence::Dropped(drop)) = (part.found.head.state, &newest)
-        {
-            part.found.head.decision = Some(drop.clone());
-        }
-    }
     for part in parts
         .iter_mut()
         .filter(|part| part.found.head.is_in_doubt && !part.is_live)
@@ -387,7 +340,6 @@ mod tests {
             state,
             decision: (state != Open).then_some(decision),
             is_in_doubt: false,
-            may_miss_drop: false,
             span_count: 1,
             extent: None,
             probability: CERTAIN,
@@ -402,18 +354,6 @@ mod tests {
             is_live: true,
             is_shared: false,
         }
-    }
-
-    /// A new primary knew the last drop without its spans, and the fetch showed the drop of a former replica.
-    #[test]
-    fn the_newest_drop_is_shown_although_its_node_has_no_spans() {
-        let newest = part(Dropped, 9).found.head.decision;
-        let mut parts = [part(Dropped, 5)];
-        overrule_outdated_decisions(
-            &mut parts,
-            Vec::from_iter(newest.clone().map(TraceAbsence::Dropped)),
-        );
-        assert_eq!(parts[0].found.head.decision, newest);
     }
 
     /// A primary journals a keep, loses its shard before the commit, and is restarted.

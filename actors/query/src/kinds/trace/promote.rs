@@ -27,7 +27,7 @@ impl Coordinator {
         trace_id: TraceId,
     ) -> Result<Option<DecisionView>, PortError> {
         let fetch = Fetch::whole(tenant, trace_id);
-        Ok(match self.gather_parts(fetch, Marks::Shown).await?.lookup {
+        Ok(match self.fetch(fetch, Marks::Shown).await?.lookup {
             TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
             _ => None,
         })
@@ -93,7 +93,7 @@ impl QueryPort {
         trace_id: TraceId,
     ) -> Result<DecisionView, PortError> {
         let shard = self.shard(tenant, trace_id);
-        let (mut earlier, mut is_recalled) = (None, false);
+        let mut earlier = None;
         let pause = std::time::Duration::from_millis(PROMOTION_PAUSE_MS);
         for _ in 0..PROMOTION_TRIES {
             let (owner, known) = (tenant.clone(), earlier.take());
@@ -109,20 +109,13 @@ impl QueryPort {
                     Some(record) if record.verdict == Verdict::Keep => {
                         return Ok(self.decision(&record));
                     }
-                    Some(record) if is_recalled || self.is_recoverable(&record).await => {
+                    Some(record) if self.is_recoverable(&record).await => {
                         earlier = Some(Box::new(CheckedDrop { record, pages }));
                     }
-                    // Without a verdict, the recalled spans become an open trace.
-                    _ if is_recalled => tokio::time::sleep(pause).await,
                     _ => {
-                        let recall =
-                            |reply| AssemblerMessage::Recall((tenant.clone(), trace_id), reply);
-                        is_recalled = self.ask(shard, recall).await?;
-                        if !is_recalled {
-                            let message = "the journal does not hold the trace any more";
-                            return Err(PortError::new(ErrorClass::NotFound, "unknown", message)
-                                .with_tenant(tenant));
-                        }
+                        let message = "the journal does not hold the trace any more";
+                        let error = PortError::new(ErrorClass::NotFound, "unknown", message);
+                        return Err(error.with_tenant(tenant));
                     }
                 },
             }

@@ -196,7 +196,6 @@ impl ArchivedTrace {
             state: TraceState::Kept,
             decision: decision.as_ref().map(stored_decision),
             is_in_doubt: false,
-            may_miss_drop: false,
             span_count: fullest.map_or(read, |summary| summary.span_count.max(read)),
             extent: extents.reduce(TraceExtent::joined),
             probability: decision.map_or(CERTAIN, |decision| decision.probability),

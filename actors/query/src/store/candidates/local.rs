@@ -172,14 +172,17 @@ impl LocalCandidates {
         let (mut batches, mut unplaced, mut outdated, mut view) =
             (Vec::new(), Vec::new(), Vec::new(), DroppedView::default());
         for (shard, mut found) in live {
-            view.add(shard, &mut found);
+            // Only an in-sync replica knows the newest verdicts.
+            if store.share.part.live.contains(shard) {
+                view.add(shard, &mut found);
+            }
             unplaced.append(&mut found.unplaced);
             outdated.append(&mut found.outgrown);
             batches.push(Batch::live(found, request.order));
         }
         let mut in_time = true;
         if request.include_dropped {
-            store.note_earlier_drops(&store.share.part.stored);
+            store.note_earlier_drops();
             let round = DroppedRound {
                 store,
                 request: &request,

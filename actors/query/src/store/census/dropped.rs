@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Lsn, ShardId};
+use spandrel_model::ids::{Lsn, ShardId, TraceId};
 use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{SearchOrder, TraceState};
@@ -27,6 +27,9 @@ struct VerdictWalk {
     /// Later verdicts are about traces that were counted as entries.
     in_effect: BTreeMap<ShardId, Lsn>,
     position: Option<FrameId>,
+    /// Inherited frames are not in the order of their verdicts. So a first walk over them finds the traces with several
+    /// verdicts, each with the last record that its newest verdict has read.
+    inherited: BTreeMap<TraceId, Lsn>,
     names: PolicyNames,
 }
 
@@ -40,20 +43,32 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         }
         let mut verdicts = VerdictWalk {
             in_effect,
-            position: None,
+            position: Some(FrameId::BEFORE_OWN),
+            inherited: BTreeMap::new(),
             names: PolicyNames::new(),
         };
-        self.walk(move |count| verdicts.step(count)).await
+        self.store.note_earlier_drops();
+        let mut is_counting = false;
+        self.walk(move |count| {
+            let goes_on = verdicts.step(count, is_counting)?;
+            if !goes_on && !is_counting {
+                (is_counting, verdicts.position) = (true, None);
+                return Ok(true);
+            }
+            Ok(goes_on)
+        })
+        .await
     }
 }
 
 impl VerdictWalk {
     /// Reads some frames. Returns false after the last one.
-    fn step(&mut self, count: &mut Count<impl TraceSink>) -> Result<bool, PortError> {
+    fn step(
+        &mut self,
+        count: &mut Count<impl TraceSink>,
+        is_counting: bool,
+    ) -> Result<bool, PortError> {
         let (store, mut frames) = (Arc::clone(&count.store), 0);
-        if self.position.is_none() {
-            store.note_earlier_drops(&store.share.part.live);
-        }
         let mut walk = store
             .shared
             .storage
@@ -63,10 +78,22 @@ impl VerdictWalk {
         for frame in walk.by_ref().take(STEP_FRAMES) {
             frames += 1;
             visit_verdicts(&store, frame, &self.in_effect, |head, verdict| {
-                if self.in_effect.get(&head.shard) >= Some(&head.lsn)
-                    && count.is_last_drop(head.kind, verdict)
+                if self.in_effect.get(&head.shard) < Some(&head.lsn)
+                    || verdict.tenant != store.tenant
                 {
-                    count.add_drop(verdict, &mut self.names);
+                    return;
+                }
+                let may_replace = head.kind.may_replace(verdict);
+                if is_counting {
+                    let newest = self.inherited.get(&verdict.trace_id);
+                    let is_replaced =
+                        newest.is_some_and(|lsn| !may_replace || verdict.input_lsn < *lsn);
+                    if !is_replaced && count.is_last_drop(head.kind, verdict) {
+                        count.add_drop(verdict, &mut self.names);
+                    }
+                } else if may_replace {
+                    let newest = self.inherited.entry(verdict.trace_id).or_default();
+                    *newest = verdict.input_lsn.max(*newest);
                 }
             })?;
         }
@@ -77,12 +104,10 @@ impl VerdictWalk {
 }
 
 impl<Sink: TraceSink> Count<Sink> {
-    /// Whether a verdict drops a trace of the tenant for good.
+    /// Whether a verdict drops its trace for good.
     fn is_last_drop(&mut self, kind: RecordKind, verdict: &VerdictRecord) -> bool {
         let is_drop = verdict.verdict == Verdict::Drop;
-        if verdict.tenant != self.request.tenant {
-            false
-        } else if kind.may_replace(verdict) {
+        if kind.may_replace(verdict) {
             self.seen.insert(verdict.trace_id) && is_drop
         } else {
             is_drop && !self.seen.contains(verdict.trace_id)

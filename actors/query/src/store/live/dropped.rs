@@ -1,18 +1,15 @@
 //! Finds dropped traces by their verdicts in the journal. A search reads the frames that drop traces with the starts that
 //! come next. Traces that a shard holds again because of late spans come from the shard.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, SearchOrder, TraceState};
-use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
-use spandrel_raft::state::HolderKey;
 use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordHead};
 use tokio::time::Instant;
 
@@ -21,9 +18,8 @@ use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
-use crate::store::port::{QueryPort, storage_error};
+use crate::store::port::storage_error;
 use crate::store::task::has_passed;
-use crate::store::traces::TraceKey;
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
 /// moment, so that a trace that is decided meanwhile is found in either the shard or the journal.
@@ -336,20 +332,14 @@ fn current_drop(
     if !store.readable_fragments((shard, trace_id))?.is_empty() {
         return Ok(None);
     }
-    let absent = Vec::from_iter(
-        record
-            .references
-            .iter()
-            .filter(|lsn| !store.has_record(shard, **lsn)),
-    );
-    let is_whole = absent.is_empty();
-    if !is_whole {
-        // A replica that has joined lacks older records, but may have others that repeat their spans. Or the records were trimmed.
-        let is_shared = absent.iter().all(|lsn| store.is_elsewhere(shard, **lsn));
-        let least = if is_shared { 1 } else { record.span_count };
-        if store.distinct_spans((shard, trace_id), &record.references, record.input_lsn) < least {
-            return Ok(None);
-        }
+    let mut references = record.references.iter();
+    let is_whole = references.all(|lsn| store.has_record(shard, *lsn));
+    // Some records were trimmed. A resync may have repeated their spans in later ones.
+    if !is_whole
+        && store.distinct_spans((shard, trace_id), &record.references, record.input_lsn)
+            < record.span_count
+    {
+        return Ok(None);
     }
     Ok(Some(UnverifiedTrace {
         whole: is_whole,
@@ -375,142 +365,17 @@ pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> Unverified
 }
 
 impl Store {
-    /// Finds the traces that were dropped up to a record and not kept in knowledge of that, and those whose verdicts cannot be
-    /// read. All are of one shard.
-    pub(crate) fn dropped_among(&self, ids: &[TraceId], last: Lsn) -> Vec<TraceId> {
-        let journal = &self.shared.storage.journal;
-        let Some(shard) = ids.first().map(|id| self.shard(*id)) else {
-            return Vec::new();
-        };
-        let ids = Vec::from_iter(
-            ids.iter()
-                .copied()
-                .filter(|id| journal.maybe_decided(shard, &self.tenant, *id)),
-        );
-        let asked = Vec::from_iter(ids.iter().map(|id| (*id, last)));
-        let verdicts = match journal.verdicts_up_to(shard, &self.tenant, &asked) {
-            Ok(verdicts) => verdicts,
-            // One damaged frame must not make all traces look dropped.
-            Err(_) if ids.len() > 1 => {
-                return ids
-                    .chunks(1)
-                    .flat_map(|one| self.dropped_among(one, last))
-                    .collect();
-            }
-            Err(_) => return ids,
-        };
-        let is_dropped = |id, (newest, _): (VerdictRecord, _)| {
-            newest.verdict == Verdict::Drop
-                || !self
-                    .overlooked_drops((shard, id), &newest)
-                    .is_ok_and(|drops| drops.is_empty())
-        };
-        let found = ids.into_iter().zip(verdicts);
-        found
-            .filter_map(|(id, newest)| is_dropped(id, newest?).then_some(id))
-            .collect()
+    /// Notes since when this node knows dropped traces, and the live shards whose history it has yet to inherit.
+    pub(crate) fn note_earlier_drops(&self) {
+        self.coverage.lock().dropped_since = self.shared.storage.journal.dropped_since();
+        for shard in self.share.part.live.iter() {
+            self.note_lacking_history(shard);
+        }
     }
 
-    /// The drops before a verdict whose primary had joined too late to know of them.
-    pub(crate) fn overlooked_drops(
-        &self,
-        (shard, trace_id): TraceKey,
-        newest: &VerdictRecord,
-    ) -> Result<Vec<VerdictRecord>, JournalError> {
-        let (state, mut drops) = (Arc::clone(&self.port.cluster.borrow()), Vec::new());
-        if state.nodes.len() < 2 || !self.port.window().scattered(&state).contains(shard) {
-            return Ok(drops);
-        }
-        let before = |verdict: &VerdictRecord| {
-            let first = verdict.references.first();
-            first.map_or(Lsn(0), |first| Lsn::before_term(first.term()))
-        };
-        let (journal, mut last) = (&self.shared.storage.journal, before(newest));
-        // Several primaries may have decided the trace, each unaware of the verdicts before.
-        while let Some(earlier) = journal.verdict_up_to(shard, &self.tenant, trace_id, last)? {
-            let next = match earlier.verdict {
-                Verdict::Keep => earlier.input_lsn,
-                Verdict::Drop => before(&earlier),
-            };
-            drops.extend((earlier.verdict == Verdict::Drop).then_some(earlier));
-            if next >= last {
-                break;
-            }
-            last = next;
-        }
-        Ok(drops)
-    }
-
-    /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
-    pub(crate) fn note_earlier_drops(&self, shards: &ShardSet) {
-        let (journal, state) = (
-            &self.shared.storage.journal,
-            Arc::clone(&self.port.cluster.borrow()),
-        );
-        let trimmed_before = journal.trimmed_before();
-        let mut since = trimmed_before.min(journal.complete_since());
-        // Former replicas are not asked for the drops before the window.
-        let asked_from = self.port.window().first.start(self.port.bucket_nanos());
-        if state.nodes.len() > 1 && journal.covered_since() < asked_from {
-            since = since.max(asked_from);
-        }
-        self.coverage.lock().dropped_since = since;
-        for shard in self
-            .port
-            .lacking_drops()
-            .iter()
-            .filter(|shard| shards.contains(*shard))
-        {
+    pub(crate) fn note_lacking_history(&self, shard: ShardId) {
+        if self.shared.storage.checkpoints.gap(shard).is_some() {
             self.note_in(Gap::EarlierDrops, &self.starts, Some(shard));
         }
-    }
-}
-
-impl QueryPort {
-    /// The shards of which this node may lack dropped traces of an earlier term.
-    pub(crate) fn lacking_drops(&self) -> ShardSet {
-        let terms = self.terms_without_drops(None);
-        terms.iter().map(|key| key.shard).collect()
-    }
-
-    /// The ended terms of a shard of which this node may lack dropped traces.
-    pub(crate) fn lacking_terms(&self, shard: ShardId) -> Vec<Term> {
-        let terms = self.terms_without_drops(Some(shard));
-        terms.iter().map(|key| key.term).collect()
-    }
-
-    /// Finds such terms in one shard, or in all.
-    ///
-    /// A holder beside others may have copied only the kept data. So it must have served the term to its end. Or it has
-    /// not been away since, and its journal has the term's first record or has had the shard since its own beginning.
-    fn terms_without_drops(&self, shard: Option<ShardId>) -> Vec<HolderKey> {
-        let (journal, state) = (
-            &self.shared.storage.journal,
-            Arc::clone(&self.cluster.borrow()),
-        );
-        let oldest = LazyCell::new(|| {
-            journal
-                .slices()
-                .into_iter()
-                .next()
-                .filter(|_| journal.trimmed_before().0 > 0)
-        });
-        let is_lacking = |(key, holders): &(HolderKey, &[NodeId])| {
-            let first = Lsn::before_term(key.term).next();
-            let was_trimmed = || {
-                let mut ranges = oldest.iter().flat_map(|slice| &slice.shards);
-                ranges.any(|range| range.shard == key.shard && range.last >= first)
-            };
-            let checkpoints = &self.shared.storage.checkpoints;
-            let has_records = || {
-                !checkpoints.is_interrupted(key.shard, key.term)
-                    && (was_trimmed() || !matches!(journal.locate(key.shard, first), Ok(None)))
-            };
-            !(holders.contains(&self.shared.node)
-                && (holders.len() == 1 || self.served.contains(*key) || has_records()))
-        };
-        let ended = self.window().ended_terms(&state);
-        let wanted = ended.filter(|(key, _)| shard.is_none_or(|shard| shard == key.shard));
-        wanted.filter(is_lacking).map(|(key, _)| key).collect()
     }
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use spandrel_model::evaluate::{Condition, ContextMatch};
-use spandrel_model::ids::TraceId;
-use spandrel_storage::journal::{FoundFrame, Frame, FrameId, JournalError};
+use spandrel_model::ids::{Lsn, TraceId};
+use spandrel_storage::journal::{FoundFrame, Frame, FrameId, JournalError, LsnRange};
 use spandrel_storage::values::{Lookup, ValueHasher};
 
 use crate::limits::MAX_NEEDLE_FRAMES;
@@ -30,7 +30,7 @@ pub(crate) fn live_traces(store: &Store, request: &PlannedSearch) -> Option<BTre
     let condition = Condition::new(predicate);
     let journal = &store.shared.storage.journal;
     let oldest = if request.include_dropped {
-        Some(FrameId(0))
+        Some(FrameId::OLDEST)
     } else {
         oldest_needed(store).ok()?
     };
@@ -75,6 +75,15 @@ pub(crate) fn oldest_needed(store: &Store) -> Result<Option<FrameId>, JournalErr
     let mut oldest: Option<FrameId> = None;
     for shard in store.shards() {
         let first = store.shared.storage.checkpoints.mark(shard).next();
+        let last = Lsn(u64::MAX);
+        if store
+            .shared
+            .storage
+            .journal
+            .has_inherited(&[LsnRange { shard, first, last }])
+        {
+            return Ok(Some(FrameId::OLDEST));
+        }
         if let Some((_, id)) = store.shared.storage.journal.locate_from(shard, first)? {
             oldest = Some(oldest.map_or(id, |oldest| oldest.min(id)));
         }

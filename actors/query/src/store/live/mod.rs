@@ -3,11 +3,8 @@
 pub(crate) mod dropped;
 pub(crate) mod frames;
 pub(crate) mod matches;
-pub(crate) mod served;
 pub(crate) mod verdicts;
 pub(crate) mod very_late;
-
-use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use futures_util::future::try_join_all;
@@ -27,7 +24,6 @@ use super::candidates::Candidate;
 use super::port::storage_error;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
-use crate::plan::has_ended;
 
 impl Store {
     /// Notes a trace that this replica shows as kept although the others have not confirmed that since its restart.
@@ -103,12 +99,9 @@ impl Store {
         !matches!(self.shared.storage.journal.locate(shard, lsn), Ok(None))
     }
 
-    /// Whether a record may be from before this node joined the shard. Its holders are asked too.
+    /// Whether this node lacks a record because it is not in sync with the shard. An in-sync replica is asked too.
     pub(crate) fn is_elsewhere(&self, shard: ShardId, lsn: Lsn) -> bool {
-        let state = Arc::clone(&self.port.cluster.borrow());
-        state.nodes.len() > 1
-            && has_ended(&state, shard, lsn.term())
-            && !self.has_record(shard, lsn)
+        !self.share.part.live.contains(shard) && !self.has_record(shard, lsn)
     }
 
     /// Whether the journal has all spans of a candidate, if that was dropped.

@@ -71,8 +71,7 @@ impl Store {
         found
     }
 
-    /// Makes the shards look up their new spans that start before a time, if only other nodes have some of their earlier hours
-    /// or drops.
+    /// Makes the shards look up their new spans that start before a time, if only other nodes have some of their earlier hours.
     pub(crate) async fn await_checks(self: &Arc<Self>, to: UnixNanos) -> Result<(), Fault> {
         let (state, from) = (
             Arc::clone(&self.port.cluster.borrow()),
@@ -81,15 +80,12 @@ impl Store {
         if state.nodes.len() == 1 || to <= from {
             return Ok(());
         }
-        let without_drops = self.step(|store| Ok(store.port.lacking_drops())).await?;
         let without_hours = lacking_cells(
             &state,
             self.shared.node,
             self.shared.hidden_before(&self.tenant),
         );
-        let lacking = without_hours
-            .map(|(shard, _)| shard)
-            .chain(without_drops.iter());
+        let lacking = without_hours.map(|(shard, _)| shard);
         let shards =
             ShardSet::from_iter(lacking.filter(|shard| self.share.part.live.contains(*shard)));
         if shards.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spandrel_assembler::{EntryView, may_follow_drop};
+use spandrel_assembler::EntryView;
 use spandrel_model::amount::counted;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
@@ -20,7 +20,7 @@ use super::reader::LocalReader;
 use super::{Located, TraceKey};
 use crate::coverage::Gap;
 use crate::store::Store;
-use crate::store::port::{QueryPort, block_error, storage_error, stored_decision};
+use crate::store::port::{block_error, storage_error, stored_decision};
 
 /// Records that are read before a response starts, so that it can say whether it is complete.
 const CHECKED_RECORDS: usize = 64;
@@ -45,8 +45,6 @@ pub(crate) struct TraceHead {
     pub(crate) decision: Option<DecisionView>,
     /// It is kept by a verdict that may never have been committed.
     pub(crate) is_in_doubt: bool,
-    /// Another journal may have dropped spans of it, although the spans that are read reach `span_count`.
-    pub(crate) may_miss_drop: bool,
     pub(crate) span_count: u32,
     pub(crate) extent: Option<TraceExtent>,
     /// The probability, in units of 2^-32, with which the trace was kept. Spans show it as `ot=th`.
@@ -58,16 +56,6 @@ impl TraceHead {
     pub(crate) fn may_have_been_dropped(&self) -> bool {
         let trigger = self.decision.as_ref().map(|decision| decision.trigger);
         self.state == TraceState::Dropped || trigger.is_some_and(Trigger::follows_drop)
-    }
-
-    /// Whether it seems to continue a trace whose drop another journal may still have.
-    pub(crate) fn may_follow_drop(&self, has_root: bool, port: &QueryPort) -> bool {
-        let (at, is_idle) = match &self.decision {
-            Some(decision) => (decision.decided_at, decision.trigger == Trigger::Idle),
-            None => (port.shared.env.now(), false),
-        };
-        let start = self.extent.map_or(at, |extent| extent.start);
-        may_follow_drop(has_root || is_idle, start, at) && port.is_within_window(at)
     }
 }
 
@@ -95,9 +83,6 @@ pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
         store_unchecked: false,
     }
 }
-
-/// The end of the error of a node whose journal has no spans of a trace, and whose blocks may.
-pub(crate) const ONLY_IN_BLOCKS: &str = "cannot be opened: run `spandrel node repair`";
 
 impl Store {
     /// With `before`, its reader returns only the spans that came before that record.
@@ -177,23 +162,15 @@ impl Store {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict.take());
-        let overlooked = self.readable_overlooked_drops(key, record.as_ref());
-        let (records, optional) = journal_records(view.as_ref(), record.as_ref(), &overlooked);
-        let extent = extent(
-            view.as_ref(),
-            record.iter().chain(&overlooked),
-            stored.summary.as_ref(),
-        );
-        let has_root = view.as_ref().is_some_and(|view| view.has_root)
-            || stored.summary.as_ref().is_some_and(TraceSummary::has_root);
+        let (records, optional) = journal_records(view.as_ref(), record.as_ref());
+        let extent = extent(view.as_ref(), record.as_ref(), stored.summary.as_ref());
         let shard = key.0;
-        let Some(state) = self.state_of(shard, (view.as_ref(), record.as_ref()), &stored, &records)
-        else {
+        if stored.fragments.is_empty() && self.share.part.live.contains(shard) {
+            self.note_lacking_history(shard);
+        }
+        let Some(state) = state_of(view.as_ref(), record.as_ref(), &stored) else {
             return self.absence().map(Err);
         };
-        let lacks_spans = record
-            .as_ref()
-            .is_some_and(|record| self.lacks_uncounted_drop(shard, record, view.as_ref()));
         let committed = self.shared.storage.checkpoints.committed(shard);
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
@@ -212,7 +189,7 @@ impl Store {
         {
             return Ok(Err(TraceAbsence::Dropped(drop.clone())));
         }
-        let expected = expected_spans(seen, record.as_ref(), &overlooked);
+        let expected = expected_spans(seen, record.as_ref());
         let is_old = |extent: TraceExtent| !self.port.is_within_window(extent.start);
         let was_dropped = record.as_ref().is_some_and(VerdictRecord::follows_drop);
         let may_expire = was_dropped && extent.is_some_and(is_old);
@@ -228,86 +205,19 @@ impl Store {
             .chain(record.map(|record| record.span_count))
             .chain(seen)
             .max();
-        let mut head = TraceHead {
+        let head = TraceHead {
             state,
             decision,
             is_in_doubt,
-            may_miss_drop: false,
             span_count: span_count.unwrap_or_default(),
             extent,
             probability,
         };
-        head.may_miss_drop =
-            lacks_spans || !overlooked.is_empty() || self.may_lack_drop(shard, &head, has_root);
         Ok(Ok(FoundPart {
             head,
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
-    }
-
-    /// The drops that the newest verdict did not know of. It notes a journal that cannot be read.
-    fn readable_overlooked_drops(
-        &self,
-        key: TraceKey,
-        newest: Option<&VerdictRecord>,
-    ) -> Vec<VerdictRecord> {
-        let unread = |error| self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
-        let found = newest.and_then(|one| self.overlooked_drops(key, one).map_err(unread).ok());
-        found.unwrap_or_default()
-    }
-
-    /// Whether only other nodes have the dropped spans of a trace, while later ones may hide that in the count of its verdict.
-    fn lacks_uncounted_drop(
-        &self,
-        shard: ShardId,
-        record: &VerdictRecord,
-        view: Option<&EntryView>,
-    ) -> bool {
-        let last = view.and_then(|view| view.references.iter().max());
-        let is_elsewhere = |first: &Lsn| self.is_elsewhere(shard, *first);
-        (last > Some(&record.input_lsn) || record.recall_mark().is_some())
-            && record.follows_drop()
-            && record.references.first().is_some_and(is_elsewhere)
-    }
-
-    /// Whether a trace may continue one that was dropped in a term whose drops only other nodes have.
-    fn may_lack_drop(&self, shard: ShardId, head: &TraceHead, has_root: bool) -> bool {
-        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
-        has_peers
-            && head.may_follow_drop(has_root, &self.port)
-            && !self.port.lacking_terms(shard).is_empty()
-    }
-
-    /// `None` if this node has nothing of the trace.
-    fn state_of(
-        &self,
-        shard: ShardId,
-        (view, record): (Option<&EntryView>, Option<&VerdictRecord>),
-        stored: &Stored,
-        records: &[Lsn],
-    ) -> Option<TraceState> {
-        let is_dropped = record.is_some_and(|record| record.verdict == Verdict::Drop);
-        match (view.map(|view| view.state), is_dropped) {
-            // Even if late spans are decided again because the journal no longer has the keep.
-            _ if !stored.fragments.is_empty() => Some(TraceState::Kept),
-            (Some(TraceState::Open) | None, true) => Some(TraceState::Dropped),
-            (Some(state), _) => Some(state),
-            (None, false) => record
-                .filter(|keep| self.has_dropped_spans(shard, keep, records))
-                .map(|_| TraceState::Kept),
-        }
-    }
-
-    /// Whether the journal has spans that were dropped in a term before a keep. A former replica may learn of that keep
-    /// without getting its page, and still be the only node with these spans.
-    fn has_dropped_spans(&self, shard: ShardId, keep: &VerdictRecord, records: &[Lsn]) -> bool {
-        let is_here =
-            |lsn: &Lsn| lsn.term() < keep.input_lsn.term() && self.has_record(shard, *lsn);
-        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
-        has_peers
-            && keep.bucket >= self.shared.hidden_before(&self.tenant)
-            && records.iter().any(is_here)
     }
 
     /// The hours whose blocks cannot be opened.
@@ -332,7 +242,7 @@ impl Store {
             return Ok(unknown_since(self.shared.storage.journal.covered_since()));
         }
         let message = format!(
-            "blocks of {} {ONLY_IN_BLOCKS}",
+            "blocks of {} cannot be opened: run `spandrel node repair`",
             counted(hours, "bucket", "buckets")
         );
         Err(PortError::new(
@@ -381,8 +291,8 @@ impl Store {
     }
 
     /// Removes the records that cannot be read, and notes them unless they are optional. Nothing is missing if the other
-    /// records have all `expected` spans, given as a record number and the count of spans up to it: a replica that has
-    /// joined lacks older records, but has others that repeat their spans (`replication/resync.rs`).
+    /// records have all `expected` spans, given as a record number and the count of spans up to it: a resync may have
+    /// repeated the spans of trimmed records.
     fn remove_unreadable(
         &self,
         trace: &mut Located,
@@ -415,8 +325,23 @@ impl Store {
     fn is_trimmed(&self, shard: ShardId, lsn: Lsn) -> bool {
         let journal = &self.shared.storage.journal;
         let first = journal.locate_from(shard, Lsn(0));
-        journal.trimmed_before() > UnixNanos(0)
+        journal.trimmed_before().max(journal.inherited_since()) > UnixNanos(0)
             && first.is_ok_and(|first| first.is_none_or(|(first, _)| first > lsn))
+    }
+}
+
+/// `None` if this node has nothing of the trace.
+fn state_of(
+    view: Option<&EntryView>,
+    record: Option<&VerdictRecord>,
+    stored: &Stored,
+) -> Option<TraceState> {
+    let is_dropped = record.is_some_and(|record| record.verdict == Verdict::Drop);
+    match view.map(|view| view.state) {
+        // Even if late spans are decided again because the journal no longer has the keep.
+        _ if !stored.fragments.is_empty() => Some(TraceState::Kept),
+        Some(TraceState::Open) | None if is_dropped => Some(TraceState::Dropped),
+        state => state,
     }
 }
 
@@ -432,15 +357,12 @@ fn remove_from(trace: &mut Located, first: Lsn) {
 fn journal_records(
     view: Option<&EntryView>,
     record: Option<&VerdictRecord>,
-    overlooked: &[VerdictRecord],
 ) -> (Vec<Lsn>, BTreeSet<Lsn>) {
     let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| &view.references).copied());
-    let overlooked = overlooked.iter().flat_map(|drop| &drop.references).copied();
-    let mut optional = BTreeSet::from_iter(overlooked.filter(|lsn| all.insert(*lsn)));
+    let mut optional = BTreeSet::new();
     match record {
         Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),
-        // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined
-        // later.
+        // This keep replaced a drop. The records of the drop are in a block by now, or in the entry.
         Some(keep) if keep.trigger.follows_drop() => {
             optional.extend(
                 keep.references
@@ -455,25 +377,18 @@ fn journal_records(
 }
 
 /// A record number, and how many spans the records up to it should have. `seen` are those of the entry.
-fn expected_spans(
-    seen: Option<u32>,
-    record: Option<&VerdictRecord>,
-    overlooked: &[VerdictRecord],
-) -> Option<(Lsn, u32)> {
+fn expected_spans(seen: Option<u32>, record: Option<&VerdictRecord>) -> Option<(Lsn, u32)> {
     let decided = record.map(|record| (record.input_lsn, record.span_count));
-    let (last, spans) = match seen {
-        Some(seen) => (Lsn(u64::MAX), decided.map_or(seen, |one| one.1.max(seen))),
-        None => decided?,
-    };
-    // Their spans must not stand in for lost ones.
-    let further: u32 = overlooked.iter().map(|drop| drop.span_count).sum();
-    Some((last, spans.saturating_add(further)))
+    match seen {
+        Some(seen) => Some((Lsn(u64::MAX), decided.map_or(seen, |one| one.1.max(seen)))),
+        None => decided,
+    }
 }
 
 /// The times of a trace. Each source knows those of some of its spans.
-fn extent<'a>(
+fn extent(
     view: Option<&EntryView>,
-    records: impl Iterator<Item = &'a VerdictRecord>,
+    record: Option<&VerdictRecord>,
     summary: Option<&TraceSummary>,
 ) -> Option<TraceExtent> {
     let between = |start, end| TraceExtent { start, end };
@@ -481,10 +396,11 @@ fn extent<'a>(
         view.and_then(|view| view.extent),
         summary.and_then(TraceSummary::extent),
     ];
-    let decided = records
+    let decided = record
         .map(|record| between(record.start, record.end))
         .filter(|it| it.start <= it.end);
     decided
+        .into_iter()
         .chain(known.into_iter().flatten())
         .reduce(TraceExtent::joined)
 }

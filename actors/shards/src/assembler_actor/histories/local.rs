@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use spandrel_assembler::{CompiledSettings, Reach, may_continue_drop};
+use spandrel_assembler::{CompiledSettings, Reach};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_model::verdict::Verdict;
 use spandrel_runtime::{Shared, Stage, StoredTraces, TraceSpans};
 use spandrel_storage::block::BlockError;
 use spandrel_storage::journal::JournalError;
@@ -22,6 +22,8 @@ use crate::limits::{
 };
 
 type Answer = Vec<Reading>;
+/// For each shard, the newest hour with data that only other nodes hold.
+type LackingHours = BTreeMap<ShardId, Bucket>;
 
 /// The shards that wait for a read.
 #[derive(Default)]
@@ -82,9 +84,13 @@ impl LocalReader {
             !cluster.is_alone(),
             cluster.moved_before(),
         );
+        let shards = BTreeSet::from_iter(lists.iter().flatten().map(|reading| reading.shard));
+        let lacking = |shard| Some((shard, cluster.last_lacking_hour(shard)?));
+        let lacking_hours = BTreeMap::from_iter(shards.into_iter().filter_map(lacking));
         let read = move || {
             if !is_shed {
-                Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before);
+                Read::new(&node, lists.iter_mut().flatten(), has_peers)
+                    .run(&lacking_hours, moved_before);
             }
             for (list, reply) in lists.into_iter().zip(replies) {
                 let _ = reply.send(list);
@@ -94,20 +100,6 @@ impl LocalReader {
         *took = began.elapsed();
         answer.await.unwrap_or_default()
     }
-}
-
-/// Whether other nodes may have spans from before a record that a verdict does not count.
-fn may_miss_spans(verdict: &VerdictRecord, before: Lsn) -> bool {
-    let is_earlier = |lsn: &Lsn| lsn.term() < before.term();
-    verdict.recall_mark().is_some()
-        || match verdict.verdict {
-            // It does not count the spans that came after it, and this replica may have missed some.
-            Verdict::Keep => is_earlier(&verdict.input_lsn),
-            // A stored drop may lack the mark of its doubt.
-            Verdict::Drop => {
-                may_continue_drop(verdict) && verdict.references.first().is_some_and(is_earlier)
-            }
-        }
 }
 
 /// One read.
@@ -146,8 +138,8 @@ impl<'a> Read<'a> {
     }
 
     /// Spans that cannot be read here are fetched, which also tries this node again.
-    fn run(mut self, moved_before: Bucket) {
-        let mut records = self.list_records();
+    fn run(mut self, lacking_hours: &LackingHours, moved_before: Bucket) {
+        let mut records = self.list_records(lacking_hours);
         while let Some(&(shard, lsn)) = records.first() {
             if let Err(error) = self.read_frame((shard, lsn), &mut records) {
                 tracing::debug!(%error, "earlier spans cannot be read from the journal");
@@ -205,7 +197,7 @@ impl<'a> Read<'a> {
     }
 
     /// Adds the records of each trace's drop to its references, and returns all of these.
-    fn list_records(&mut self) -> BTreeSet<(ShardId, Lsn)> {
+    fn list_records(&mut self, lacking_hours: &LackingHours) -> BTreeSet<(ShardId, Lsn)> {
         let (storage, mut records) = (&self.shared.storage, BTreeSet::new());
         for (tenant, traces) in &mut self.traces {
             let mut all = Vec::from_iter(traces.values_mut());
@@ -223,7 +215,9 @@ impl<'a> Read<'a> {
                     match is_asked.then(|| found.next()).flatten().unwrap_or(Ok(None)) {
                         Ok(Some((verdict, _))) => {
                             one.expected = verdict.span_count;
-                            if self.has_peers && may_miss_spans(&verdict, request.before) {
+                            // A keep does not count the spans that came after it.
+                            let lacks_hour = lacking_hours.get(&shard) >= Some(&verdict.bucket);
+                            if verdict.verdict == Verdict::Keep && lacks_hour {
                                 one.lack = Lack::Spans;
                             }
                             if verdict.verdict == Verdict::Drop {

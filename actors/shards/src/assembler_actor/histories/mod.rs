@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use ractor::ActorRef;
-use spandrel_assembler::{CompiledSettings, EarlierPart, History, MissedDrop, Reopen, Step};
+use spandrel_assembler::{CompiledSettings, EarlierPart, History, Reopen, Step};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
 use spandrel_model::error::PortError;
@@ -258,9 +258,9 @@ impl Job {
         let parts = earlier_parts(&*self.cluster, self.shard, &traces).await;
         for (one, part) in unknown.into_iter().zip(parts) {
             one.lack = match part {
-                (EarlierPart::Kept { .. }, _) | (_, MissedDrop::Elsewhere) => Lack::Spans,
-                (EarlierPart::None, MissedDrop::None) => Lack::Nothing,
-                _ => Lack::Trace,
+                EarlierPart::Kept { .. } => Lack::Spans,
+                EarlierPart::None => Lack::Nothing,
+                EarlierPart::Unknown => Lack::Trace,
             };
         }
         let deadline = Instant::now() + Duration::from_millis(HISTORY_FETCH_MS);
@@ -283,7 +283,7 @@ impl Job {
         let found =
             self.cluster
                 .fetch_stored(&request.tenant, request.trace_id, Some(request.before));
-        if let (TraceLookup::Found(mut answer), is_unheard) = found.await? {
+        if let TraceLookup::Found(mut answer) = found.await? {
             while let Some(piece) = answer.reader.next().await? {
                 // A piece is an encoded `TracesData`, which has the same encoding as an export request.
                 let scanned = scan_request(
@@ -301,8 +301,7 @@ impl Job {
                     return Ok(());
                 }
             }
-            if is_unheard || (!answer.is_complete() && one.history.counts().0 < one.expected.max(1))
-            {
+            if !answer.is_complete() && one.history.counts().0 < one.expected.max(1) {
                 return Ok(());
             }
         }

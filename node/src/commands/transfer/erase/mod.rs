@@ -8,7 +8,7 @@ use anyhow::{anyhow, bail, ensure};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 use spandrel_api::client::Client;
-use spandrel_api::dto::{EraseNamesRequest, EraseRequest, MAY_LACK_DROPS};
+use spandrel_api::dto::{EraseNamesRequest, EraseRequest};
 use spandrel_api::time::{format_second, now};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::amount::counted;
@@ -167,10 +167,6 @@ async fn find(client: &Client, args: &EraseArgs, query: &str) -> anyhow::Result<
             Ok(incomplete) => anyhow!("nothing was erased: {incomplete}{advice}"),
             Err(other) => other.context("nothing was erased"),
         })?;
-        ensure!(
-            args.skip_dropped || !page.receipt.may_lack_drops,
-            "nothing was erased: the search is incomplete: {MAY_LACK_DROPS}; `spandrel node status` shows which{advice}"
-        );
         for found in page.traces {
             let row = [
                 format_second(found.start_time.0),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use spandrel_api::client::{Client, ClientError, TraceReply};
-use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS, TraceHead};
+use spandrel_api::dto::{FoundTrace, TraceHead};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
@@ -27,10 +27,9 @@ pub(super) async fn export(
     let mut source = Search::new((client, &args.client), &args.conditions, range);
     source.parameters.include_dropped = args.include_dropped;
     // A trace that gains an earlier span moves to a later page.
-    let (mut seen, mut open, mut may_lack_drops) = (BTreeSet::new(), 0_u64, false);
+    let (mut seen, mut open) = (BTreeSet::new(), 0_u64);
     loop {
         let page = source.page().await?;
-        may_lack_drops |= page.receipt.may_lack_drops;
         let mut new = Vec::new();
         for found in &page.traces {
             new.extend(
@@ -68,11 +67,6 @@ pub(super) async fn export(
             break;
         }
         source.parameters.cursor = page.next_cursor;
-    }
-    if may_lack_drops {
-        output.line.clear();
-        let warning = format!("the search may have missed traces: {MAY_LACK_DROPS}");
-        remark("warning", &[warning]);
     }
     if open > 0 {
         output.line.clear();

@@ -1,22 +1,23 @@
-//! Estimates how far a repair or a move is, and how long it will take.
+//! Estimates how far a copy of stored data is, and how long it will take.
 
 use spandrel_model::cluster::Copying;
 use tokio::time::Instant;
 
 use crate::limits::ESTIMATE_AFTER_MS;
 
-/// Its unit is the record of holders for a repair, and the byte for a move.
-pub(super) struct Progress {
-    pub(super) is_move: bool,
+/// Its unit is the record of holders for a repair, the byte for a move, and the shard for a history.
+#[derive(Debug)]
+pub struct Progress {
+    pub is_move: bool,
     began: Instant,
-    pub(super) copied_bytes: u64,
-    pub(super) done: u64,
+    pub copied_bytes: u64,
+    pub done: u64,
     /// It includes the copies that are running.
-    pub(super) left: u64,
+    pub left: u64,
 }
 
 impl Progress {
-    pub(super) fn new(is_move: bool) -> Self {
+    pub fn new(is_move: bool) -> Self {
         Self {
             is_move,
             began: Instant::now(),
@@ -26,13 +27,19 @@ impl Progress {
         }
     }
 
+    /// A share of some work, 0 to 1.
+    #[allow(clippy::cast_precision_loss)] // an estimate for people
+    pub fn share(done: u64, all: u64) -> f64 {
+        (done as f64 / all.max(1) as f64).min(1.0)
+    }
+
     /// `running` has the weight of each running copy, and the share of it that is done.
     #[allow(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss
     )] // an estimate for people
-    pub(super) fn shown(&self, running: impl Iterator<Item = (u64, f64)>) -> Copying {
+    pub fn shown(&self, running: impl Iterator<Item = (u64, f64)>) -> Copying {
         let begun: f64 = running.map(|(weight, share)| weight as f64 * share).sum();
         let (done, left) = (self.done as f64 + begun, self.left as f64 - begun);
         let elapsed = self.began.elapsed();
