@@ -86,6 +86,14 @@ struct Naming<'a> {
     found: LatestStarts,
 }
 
+/// A trace whose start allows earlier spans in an hour, up to `last`, that this node lacks.
+#[derive(Clone, Copy)]
+struct Suspect {
+    key: TraceKey,
+    start: UnixNanos,
+    last: Bucket,
+}
+
 impl<'a> Naming<'a> {
     fn new(store: &'a Store, wanted: WantedDivided) -> Self {
         let (state, first) = (
@@ -118,12 +126,30 @@ impl<'a> Naming<'a> {
         let first = self
             .store
             .first_bucket(if start < from { from } else { earliest });
-        first <= last
-            && self
-                .lacking
-                .range((shard, first)..=(shard, last))
-                .next()
-                .is_some()
+        self.lacks_hour(shard, first, last)
+    }
+
+    fn lacks_hour(&self, shard: ShardId, first: Bucket, last: Bucket) -> bool {
+        let hours = (shard, first)..=(shard, last);
+        first <= last && self.lacking.range(hours).next().is_some()
+    }
+
+    /// Adds the suspects, except those that began on this node after the last hour that it lacks. A new primary lacks old
+    /// hours, and would otherwise name every trace with a late span.
+    fn add_suspects(&mut self, suspects: &[Suspect]) -> Result<(), Gap> {
+        let keys = Vec::from_iter(suspects.iter().map(|suspect| suspect.key));
+        let fragments = self.store.fragments_of_all(&keys, None);
+        for (suspect, fragments) in suspects.iter().zip(fragments.map_err(Gap::damaged)?) {
+            let Suspect { key, start, last } = *suspect;
+            let start_hour = Bucket::containing(start, self.store.port.bucket_nanos());
+            let first_hour = fragments.iter().map(|fragment| fragment.bucket).min();
+            if first_hour.is_none_or(|first| {
+                first > last || self.lacks_hour(key.0, first.min(start_hour), last)
+            }) {
+                self.add(key.1, start);
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
@@ -135,15 +161,17 @@ impl<'a> Naming<'a> {
     }
 
     fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
-        let mut all = Vec::new();
+        let (mut all, mut suspects) = (Vec::new(), Vec::new());
         for (shard, traces) in live {
             for trace in traces {
-                if self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)) {
-                    self.add(trace.trace_id, trace.start);
+                let (key, start, last) = ((*shard, trace.trace_id), trace.start, Bucket(u32::MAX));
+                if self.lacks(*shard, (start, start), last) {
+                    suspects.push(Suspect { key, start, last });
                 }
-                all.push(((*shard, trace.trace_id), trace.start));
+                all.push((key, start));
             }
         }
+        self.add_suspects(&suspects)?;
         self.add_moved(&all)
     }
 
@@ -159,18 +187,21 @@ impl<'a> Naming<'a> {
         let is_wanted = |bucket, trace: &ContinuedTrace| {
             may_have_moved(trace) || self.is_among_nodes(bucket, trace)
         };
-        let mut moved = Vec::new();
+        let (mut moved, mut suspects) = (Vec::new(), Vec::new());
         for (bucket, trace) in self.store.continued_in_blocks(|_| true, is_wanted)? {
-            let may_start_earlier = trace.is_divided && self.store.starts.contains(&trace.start);
-            if self.is_among_nodes(bucket, &trace)
-                || (may_start_earlier && self.unknown_hour.is_some())
-            {
-                self.add(trace.trace_id, trace.start);
+            let (key, start) = ((trace.shard, trace.trace_id), trace.start);
+            let is_among_nodes = self.is_among_nodes(bucket, &trace);
+            let may_start_earlier =
+                self.unknown_hour.is_some() && self.store.starts.contains(&start);
+            if trace.is_divided && (is_among_nodes || may_start_earlier) {
+                self.add(trace.trace_id, start);
+            } else if is_among_nodes {
+                let last = Bucket(bucket.0 - 1);
+                suspects.push(Suspect { key, start, last });
             }
-            moved.extend(
-                may_have_moved(&trace).then_some(((trace.shard, trace.trace_id), trace.start)),
-            );
+            moved.extend(may_have_moved(&trace).then_some((key, start)));
         }
+        self.add_suspects(&suspects)?;
         Ok(self.add_moved(&moved)?)
     }
 
