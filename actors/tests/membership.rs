@@ -103,6 +103,21 @@ async fn a_shard_waits_for_its_last_complete_replica() {
     stop_all([first, second, third]).await;
 }
 
+/// The others waited for an election timeout, and meanwhile called their answers incomplete.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stops_has_a_successor_at_once() {
+    let cluster = Cluster::new();
+    let [first, second, third] = cluster.three().await;
+    let view = until(&first, |view| view.lacking.is_empty()).await;
+    assert_eq!(view.leader, Some(NodeId(1)));
+
+    first.stop().await;
+
+    let view = third.admin().cluster().await;
+    assert_eq!(view.leader, Some(NodeId(2)));
+    stop_all([second, third]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_disconnected_leader_marks_no_node_down() {
     let cluster = Cluster::new();

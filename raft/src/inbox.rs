@@ -38,6 +38,10 @@ impl Inbox {
             }
             RequestBody::Propose(command) => Answer::Proposed(propose_here(group, command).await),
             RequestBody::ReadIndex => Answer::ReadIndex(read_index_here(group).await),
+            RequestBody::TransferLeader(request) => {
+                let handled = group.handle_transfer_leader(request).await;
+                or_refused(handled.map(Answer::TransferLeader))
+            }
         }
     }
 

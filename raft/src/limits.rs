@@ -13,6 +13,8 @@ pub const HEARTBEAT_MS: u64 = 100;
 pub const ELECTION_MIN_MS: u64 = 400;
 /// Longest such silence in milliseconds: the spread of 400 ms keeps two followers from standing at once.
 pub const ELECTION_MAX_MS: u64 = 800;
+/// Longest wait of a leader for its successor in milliseconds. After that an ordinary election would have begun too.
+pub const HAND_OVER_LEAD_MS: u64 = ELECTION_MAX_MS;
 /// Longest wait of a proposal or of a linearizable read in milliseconds: two elections and some commits.
 pub const PROPOSE_DEADLINE_MS: u64 = 5_000;
 /// Pause before a proposal looks for a leader again, in milliseconds: one heartbeat, in which a leader announces

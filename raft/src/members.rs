@@ -1,6 +1,7 @@
 //! Members of the Raft group: listing and changing them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -11,6 +12,7 @@ use spandrel_model::ids::NodeId;
 
 use crate::error::ProposeError;
 use crate::inbox::read_index_here;
+use crate::limits::HAND_OVER_LEAD_MS;
 use crate::message::ReadIndex;
 use crate::settings::{Settings, deadline};
 use crate::types::TypeConfig;
@@ -108,11 +110,22 @@ impl Settings {
         .boxed()
     }
 
-    /// Starts an election on this node, which deposes the leader. A leader that has lost its vote would otherwise go on
-    /// leading.
-    pub fn stand_for_election(&self) -> BoxFuture<'_, ()> {
-        // It fails only if the group has stopped, which `Settings::stopped` reports.
-        async move { drop(self.inner.group.trigger().elect(false).await) }.boxed()
+    /// Makes another voter the leader without an election timeout, during which no node could confirm its shard map. Returns
+    /// when another node leads, or after [`HAND_OVER_LEAD_MS`]. Only the leader can.
+    pub fn hand_over_lead(&self, to: NodeId) -> BoxFuture<'_, ()> {
+        async move {
+            // It fails only if the group has stopped, which `Settings::stopped` reports.
+            drop(self.inner.group.trigger().transfer_leader(to.0).await);
+            let wait = Duration::from_millis(HAND_OVER_LEAD_MS);
+            let (me, waiting) = (self.node().0, self.inner.group.wait(Some(wait)));
+            let is_replaced = |metrics: &openraft::RaftMetrics<TypeConfig>| {
+                metrics.current_leader.is_some_and(|leader| leader != me)
+            };
+            if waiting.metrics(is_replaced, "a successor").await.is_err() {
+                tracing::warn!(to = to.0, "no other node has taken over as the Raft leader");
+            }
+        }
+        .boxed()
     }
 
     async fn await_change<T>(

@@ -4,7 +4,8 @@
 //! and the sender starts again.
 
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,7 @@ pub(crate) enum RequestBody {
     Snapshot(SnapshotChunk),
     Propose(Command),
     ReadIndex,
+    TransferLeader(TransferLeaderRequest<TypeConfig>),
 }
 
 /// A part of a snapshot. Chunks come in order; the one that reaches `total_bytes` installs the snapshot.
@@ -54,6 +56,7 @@ pub(crate) enum Answer {
     Refused {
         reason: String,
     },
+    TransferLeader(TransferLeaderResponse<TypeConfig>),
 }
 
 /// Result of a proposal at the node that received it.
@@ -81,7 +84,7 @@ impl RequestBody {
     pub(crate) fn call(&self) -> RaftCall {
         match self {
             Self::Append(_) => RaftCall::Append,
-            Self::Vote(_) => RaftCall::Vote,
+            Self::Vote(_) | Self::TransferLeader(_) => RaftCall::Vote,
             Self::PreVote(_) => RaftCall::PreVote,
             Self::Snapshot(_) => RaftCall::Snapshot,
             Self::Propose(_) => RaftCall::Propose,
@@ -153,6 +156,7 @@ mod tests {
             RequestBody::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(7)))),
             RequestBody::PreVote(VoteRequest::new(Vote::new(4, 2), None)),
             RequestBody::ReadIndex,
+            RequestBody::TransferLeader(TransferLeaderRequest::new(Vote::new(4, 2), 3, None)),
         ];
         let request = |body| Request {
             cluster_id: 5,
@@ -162,7 +166,7 @@ mod tests {
         bodies.into_iter().map(request).collect()
     }
 
-    fn answers() -> [Answer; 9] {
+    fn answers() -> [Answer; 10] {
         let vote = Vote::new(4, 2);
         [
             Answer::Append(Ok(Some(log_id(8)))),
@@ -179,6 +183,7 @@ mod tests {
             Answer::Refused {
                 reason: "no".to_owned(),
             },
+            Answer::TransferLeader(Ok(())),
         ]
     }
 

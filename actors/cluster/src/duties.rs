@@ -56,7 +56,7 @@ pub fn duties(view: &View<'_>) -> Vec<Duty> {
         .collect()
 }
 
-/// The voter that should stand for election because the leader has left. The leader first hands over its shards, whose
+/// The voter that should take over because the leader has left. The leader first hands over its shards, whose
 /// writes would otherwise be paused during the election.
 #[must_use]
 pub fn next_leader(state: &ClusterState, members: &Members, leader: NodeId) -> Option<NodeId> {

@@ -294,12 +294,12 @@ impl ControllerState {
         myself: &ActorRef<ControllerMessage>,
     ) {
         let settings = self.arguments.settings.clone();
-        let next = settings
-            .leader()
-            .and_then(|leader| next_leader(cluster, &settings.members(), leader));
-        if next == Some(settings.node()) && !self.is_running(Job::Members) {
+        if settings.leads()
+            && !self.is_running(Job::Members)
+            && let Some(next) = next_leader(cluster, &settings.members(), settings.node())
+        {
             self.spawn_job(Job::Members, myself, async move {
-                settings.stand_for_election().await;
+                settings.hand_over_lead(next).await;
                 false
             });
         }

@@ -55,6 +55,19 @@ impl Member {
         if timeout(deadline, handed_over).await.is_err() {
             tracing::warn!("stopping although this node still leads shards");
         }
+        self.hand_over_lead().await;
+    }
+
+    /// If this node leads Raft, makes a voter the leader that runs and will keep its vote.
+    async fn hand_over_lead(&self) {
+        let (me, state) = (self.node(), self.settings.state());
+        let voters = self.settings.members().voters;
+        let staying = choose_voters(&state, &voters, me);
+        let mut successors = voters.intersection(&staying).copied();
+        let successor = successors.find(|node| *node != me && !state.is_down(*node));
+        if let Some(successor) = successor.filter(|_| self.settings.leads()) {
+            self.settings.hand_over_lead(successor).await;
+        }
     }
 
     fn awaits_failover(&self, state: &ClusterState) -> bool {
