@@ -37,7 +37,7 @@ pub struct ContinuedTrace {
     pub start: UnixNanos,
     /// The probability with which it is kept, in 2^-32.
     pub probability: u64,
-    /// Its summary lacks spans that are in archives.
+    /// Its summary lacks spans that are in archives or on other nodes.
     pub is_divided: bool,
     /// The marks of some of its fragments have a lower probability.
     pub is_reweighed: bool,
@@ -100,6 +100,32 @@ impl BlockStore {
         tenant: &TenantId,
         traces: &[ContinuedTrace],
     ) -> Result<(), BlockError> {
+        self.put_continued(bucket, tenant, traces, ContinuedTrace::with)
+    }
+
+    /// The same for traces whose earlier spans have arrived from another node, so that they are no longer divided.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn add_united(
+        &self,
+        bucket: Bucket,
+        tenant: &TenantId,
+        traces: &[ContinuedTrace],
+    ) -> Result<(), BlockError> {
+        self.put_continued(bucket, tenant, traces, |trace, known| ContinuedTrace {
+            is_divided: false,
+            ..trace.with(known)
+        })
+    }
+
+    fn put_continued(
+        &self,
+        bucket: Bucket,
+        tenant: &TenantId,
+        traces: &[ContinuedTrace],
+        merge: impl Fn(ContinuedTrace, ContinuedTrace) -> ContinuedTrace,
+    ) -> Result<(), BlockError> {
         self.change(bucket, |transaction| {
             let mut table = transaction.open_table(CONTINUED)?;
             for trace in traces {
@@ -108,7 +134,7 @@ impl BlockStore {
                     .get(key)?
                     .and_then(|row| ContinuedTrace::of_row(row.value()));
                 known
-                    .map_or(*trace, |known| trace.with(known))
+                    .map_or(*trace, |known| merge(*trace, known))
                     .encode(&mut row);
                 row.extend(xxh3_64(&row).to_le_bytes());
                 table.put(key, row.as_slice())?;

@@ -113,6 +113,9 @@ pub(super) fn store_merged(
             sequences.map(|sequences| publish(shared, bucket, sequences.zip(replaced))),
         )?;
     }
+    for (bucket, united) in merged.united {
+        unless_damaged(blocks.add_united(bucket, tenant, &united))?;
+    }
     if merged.continued.is_empty() {
         return Ok(());
     }
@@ -196,6 +199,7 @@ fn split_traces(
         // This node may never get the earlier hour, and must then tell queries about the trace.
         split.follows_other_hour = matches!(from, SpansFrom::Node { .. })
             && own().any(|own| own.start < hour && rows_of(write, key) < own.span_count);
+        split.has_beginning = matches!(from, SpansFrom::Node { .. }) && !may_be_divided;
         let is_partial = split.is_divided || split.follows_other_hour;
         if !split.others.is_empty() || numbers.len() > 1 || is_partial {
             split_traces.push(Split {

@@ -39,6 +39,8 @@ pub(super) struct Split {
     pub(super) is_divided: bool,
     /// Its summary in a copy also covers spans of an earlier hour.
     pub(super) follows_other_hour: bool,
+    /// The write is a copy from a node that knew where the trace begins.
+    pub(super) has_beginning: bool,
 }
 
 /// The changes beside a write.
@@ -48,6 +50,8 @@ pub(super) struct Merged {
     pub(super) replaced: BTreeMap<Bucket, Vec<TraceSummary>>,
     /// For the block of the write.
     pub(super) continued: Vec<ContinuedTrace>,
+    /// By bucket, the traces that were divided until this write. Otherwise queries would go on fetching them.
+    pub(super) united: BTreeMap<Bucket, Vec<ContinuedTrace>>,
 }
 
 impl Split {
@@ -60,6 +64,7 @@ impl Split {
             is_compared: false,
             is_divided: false,
             follows_other_hour: false,
+            has_beginning: false,
         }
     }
 
@@ -155,8 +160,12 @@ pub(super) fn merge_summaries(
         let Some(mut whole) = merge_versions(versions, counts.get(&trace.key).copied()) else {
             continue;
         };
-        let is_divided = trace.is_divided
-            || (whole.truncated && is_listed_as_divided(shared, &trace, &write.tenant));
+        let divided_hours = if whole.truncated {
+            hours_listed_as_divided(shared, &trace, &write.tenant)
+        } else {
+            Vec::new()
+        };
+        let is_divided = trace.is_divided || (!trace.has_beginning && !divided_hours.is_empty());
         whole.truncated |= is_divided;
         for &at in &trace.own {
             if let Some(summary) = write.summaries.get_mut(at) {
@@ -172,15 +181,19 @@ pub(super) fn merge_summaries(
         let mut others = trace.others.iter();
         let has_other_hours =
             trace.follows_other_hour || others.any(|other| other.bucket != write.bucket);
+        let listed = ContinuedTrace {
+            shard,
+            trace_id,
+            start: whole.start,
+            probability,
+            is_divided,
+            is_reweighed,
+        };
         if is_divided || is_reweighed || is_archived || has_other_hours {
-            merged.continued.push(ContinuedTrace {
-                shard,
-                trace_id,
-                start: whole.start,
-                probability,
-                is_divided,
-                is_reweighed,
-            });
+            merged.continued.push(listed);
+        }
+        for hour in divided_hours.into_iter().filter(|_| !is_divided) {
+            merged.united.entry(hour).or_default().push(listed);
         }
         if stored
             .iter()
@@ -192,16 +205,16 @@ pub(super) fn merge_summaries(
     Ok(merged)
 }
 
-/// Whether the block of one of the other fragments lists the trace as divided.
-fn is_listed_as_divided(shared: &Shared, trace: &Split, tenant: &TenantId) -> bool {
-    let mut hours = trace.others.chunk_by(|one, next| one.bucket == next.bucket);
-    hours.any(|hour| {
-        shared
-            .storage
-            .blocks
-            .continued_trace(hour[0].bucket, tenant, trace.key.1)
-            .is_ok_and(|listed| listed.is_some_and(|it| it.is_divided))
-    })
+/// The hours of the other fragments whose blocks list the trace as divided.
+fn hours_listed_as_divided(shared: &Shared, trace: &Split, tenant: &TenantId) -> Vec<Bucket> {
+    let hours = trace.others.chunk_by(|one, next| one.bucket == next.bucket);
+    let is_divided = |hour: &Bucket| {
+        let blocks = &shared.storage.blocks;
+        let listed = blocks.continued_trace(*hour, tenant, trace.key.1);
+        matches!(listed, Ok(Some(listed)) if listed.is_divided)
+    };
+    let hours = hours.map(|fragments| fragments[0].bucket);
+    hours.filter(is_divided).collect()
 }
 
 /// Merges versions of a summary. `counted` are the distinct spans and errors, if the versions may cover common spans.
