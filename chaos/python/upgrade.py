@@ -1,6 +1,7 @@
 """Upgrades three nodes of a released program, or records its directories for `actors/tests/migrate`.
 
 `at-once` and `node-by-node` upgrade under load, and fail if an acknowledged span is lost or a rule is not applied.
+`cut` upgrades replicas that have cut their traces into different fragments, replaces a node, and demands exact answers.
 `record-node` and `record-cluster` write an archive of killed nodes.
 """
 
@@ -26,21 +27,23 @@ RULES = "- {key: user.note, do: drop}\n"
 # More than the entries after which Raft takes a snapshot.
 CHANGES = 520
 MOST_SECONDS = 15
+CUT_TRACES = [number for number in range(101, 301) if number % 5]
+CUT_SPANS = 4
 
 
-def request(tenant: str, numbers: Iterable[int]) -> Json:
+def request(tenant: str, numbers: Iterable[int], places: Iterable[int] = (1, 2)) -> Json:
     """Each trace has a root and a child. Every fifth has no error, and so is dropped."""
     def span(number: int, place: int) -> Json:
         texts = {"order": f"{tenant}-{number:06}", "user.note": "open sesame"}
         return {
             "traceId": f"{number:032x}", "spanId": f"{place:016x}", "parentSpanId": f"{1:016x}" if place > 1 else "",
-            "name": f"step {place}", "kind": place + 1, "status": {"code": 2 if number % 5 else 0},
+            "name": f"step {place}", "kind": min(place, 2) + 1, "status": {"code": 2 if number % 5 else 0},
             "startTimeUnixNano": str(time.time_ns() - 10**6), "endTimeUnixNano": str(time.time_ns()),
             "attributes": [{"key": key, "value": {"stringValue": text}} for key, text in texts.items()],
         }
 
     resource = {"attributes": [{"key": "service.name", "value": {"stringValue": tenant}}]}
-    spans = [span(number, place) for number in numbers for place in (1, 2)]
+    spans = [span(number, place) for number in numbers for place in places]
     return {"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]}
 
 
@@ -50,9 +53,9 @@ def client(address: str, tenant: str) -> Client:
     return made
 
 
-def send(nodes: list[Node], tenant: str, numbers: Iterable[int]) -> None:
+def send(nodes: list[Node], tenant: str, numbers: Iterable[int], places: Iterable[int] = (1, 2)) -> None:
     """Repeats the request at one node after the other, as an exporter behind a load balancer does."""
-    body, deadline = request(tenant, numbers), time.monotonic() + DEADLINE_SECONDS
+    body, deadline = request(tenant, numbers, places), time.monotonic() + DEADLINE_SECONDS
     for node in itertools.cycle(nodes):
         with contextlib.suppress(OSError, http.client.HTTPException):
             if client(node.otlp_http, tenant).ask("/v1/traces", body)[0] == http.client.OK:
@@ -170,9 +173,46 @@ def under_load(nodes: list[Node], program: str, is_at_once: bool) -> None:
         raise SystemExit(f"that is more than {MOST_SECONDS} s")
 
 
+def check_cut(nodes: list[Node], when: str) -> None:
+    """Each node must find and count every trace once, with all its spans."""
+    spans = "{ span.order >= `shop-000101` }"
+    for node in nodes:
+        asked = client(node.http, "shop")
+        found = asked.json("/v1/traces/search", q=f"{spans} | count() = {CUT_SPANS}", limit=1_000)
+        series = asked.json("/v1/query/series", q=f"{spans} | count_over_time()")
+        counted = asked.json("/v1/traces/distribution", q=spans)
+        figures = (
+            sorted((int(row["traceId"], 16), row["spanCount"]) for row in found["traces"]),
+            sum(sample["value"] for one in series["series"] for sample in one["samples"]),
+            sum(traces for _column, _row, traces, _failed in counted["cells"]),
+            [answer["receipt"]["missing"] for answer in (found, series, counted) if not answer["receipt"]["complete"]],
+        )
+        if figures != ([(number, CUT_SPANS) for number in CUT_TRACES], CUT_SPANS * len(CUT_TRACES), len(CUT_TRACES), []):
+            raise SystemExit(f"{when}, {node.http} finds {len(figures[0])} traces, and counts {figures[1:]}")
+    print(f"{when}, {len(nodes)} nodes find and count all {len(CUT_TRACES)} traces")
+
+
+def with_different_cuts(nodes: list[Node], program: str, place: pathlib.Path) -> None:
+    """After each span of the traces, another node writes its pages."""
+    for number in range(CUT_SPANS):
+        send(nodes, "shop", CUT_TRACES, [number + 1])
+        time.sleep(0.5)
+        nodes[number % len(nodes)].flush()
+    upgrade(nodes, program, is_at_once=True)
+    until("all replicas are in sync", lambda: not nodes[0].json("/v1/cluster")["lacking"])
+    check_cut(nodes, "after the upgrade")
+    with Node(program, "--disk-reserve=0B", join=nodes[0], data=place / "4") as joined:
+        nodes[1].run("node", "leave")
+        nodes[1].stop()
+        rest = [nodes[0], nodes[2], joined]
+        check_cut(rest, "after a join and a leave")
+        joined.run("node", "repair")
+        check_cut(rest, "after a repair")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["at-once", "node-by-node", "record-node", "record-cluster"])
+    parser.add_argument("what", choices=["at-once", "node-by-node", "cut", "record-node", "record-cluster"])
     parser.add_argument("released", help="the released program")
     parser.add_argument("--binary", default="target/release/spandrel", type=pathlib.Path)
     parser.add_argument("--output", default="recorded.tar.gz")
@@ -182,6 +222,8 @@ def main() -> None:
         with released(arguments.released, 1 if arguments.what == "record-node" else 3, place) as nodes:
             if arguments.what.startswith("record"):
                 record(nodes, place, arguments.output)
+            elif arguments.what == "cut":
+                with_different_cuts(nodes, str(arguments.binary.absolute()), place)
             else:
                 under_load(nodes, str(arguments.binary.absolute()), arguments.what == "at-once")
 
