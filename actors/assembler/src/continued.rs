@@ -271,9 +271,11 @@ mod tests {
                 usize::from(record.verdict == Verdict::Keep)
             );
             // Queries must not take a trace for whole whose lookup has failed.
-            let partial = shard
-                .state
-                .partial_traces(&TenantId::default(), Depth::Live);
+            let partial = shard.state.partial_traces(
+                &TenantId::default(),
+                spandrel_model::ids::Bucket(0),
+                Depth::Live,
+            );
             assert_eq!(partial.len(), shard.state.traces(), "{earlier:?}");
         }
     }

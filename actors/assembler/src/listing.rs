@@ -33,23 +33,33 @@ pub struct PartialTrace {
     pub trace_id: TraceId,
     /// The earliest start that the shard knows.
     pub start: UnixNanos,
+    /// The bucket of the block that gets its next spans.
+    pub bucket: Bucket,
 }
 
 impl ShardState {
     /// Lists the partial entries that are not dropped, and the kept ones with spans of a later hour. Another replica may
-    /// have archived the first hour of such a kept trace, before this one has written it.
+    /// have archived the first hour of such a kept trace, before this one has written it. Also lists all entries of hours
+    /// `before` a bucket.
     #[must_use]
-    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> Vec<PartialTrace> {
+    pub fn partial_traces(
+        &self,
+        tenant: &TenantId,
+        before: Bucket,
+        depth: Depth,
+    ) -> Vec<PartialTrace> {
         let number = self.tenants.iter().position(|known| known == tenant);
         let own = |entry: &&Entry| Some(entry.tenant as usize) == number && depth.includes(entry);
         let entries = self.entries().filter(own).filter(|entry| {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
             let is_split = matches!(&entry.phase, Phase::Kept(it) if !entry.is_paged_whole(it));
-            (is_unchecked || is_split || !is_whole(entry)) && entry.dropped_by().is_none()
+            let is_old = bucket_and_probability(entry).0 < before;
+            (is_unchecked || is_split || is_old || !is_whole(entry)) && entry.dropped_by().is_none()
         });
         let partial = |entry: &Entry| PartialTrace {
             trace_id: entry.trace_id,
             start: entry.earliest(),
+            bucket: bucket_and_probability(entry).0,
         };
         entries.map(partial).collect()
     }

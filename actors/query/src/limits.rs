@@ -41,12 +41,10 @@ pub const MAX_SHARD_CANDIDATES: usize = 512;
 /// Candidates that a search verifies together: enough that one page of a block serves several, few enough that the
 /// deadline is checked every few milliseconds.
 pub const SEARCH_GROUP: usize = 64;
-/// Traces whose versions a node is asked for at once. Each is a condition of a query.
-pub const COMPARED_TRACES: usize = 64;
 /// Divided traces that a search fetches at once. Each may hold a reader on every holder of its shard.
 pub const DIVIDED_FETCHES_AT_ONCE: usize = 4;
 /// Traces with spans in both tiers, or on several nodes, that a node names for a query. Each is fetched, so more would not be judged in time.
-pub const MAX_CONTINUED_TRACES: usize = 10_000;
+pub const MAX_DIVIDED_TRACES: usize = 10_000;
 /// Spans of a trace in several pages up to which it is read whole, only to list its matching spans by their start.
 pub const ORDERED_SPANS: u32 = 1_000;
 /// Matching traces in one page from which on a value is common: one in sixty of a full page.
@@ -94,6 +92,11 @@ pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
 pub const EARLIER_PARTS_MS: u64 = 3_000;
 /// Milliseconds that a query waits for such batches while a node is down. Holders that are up answer in a fraction of that.
 pub const EARLY_CHECKS_MS: u64 = 1_000;
+/// Milliseconds that a query waits for a replica to apply the records in its journal. A running primary confirms them in a
+/// third of that.
+pub const CONFIRM_WAIT_MS: u64 = 1_000;
+/// Milliseconds between two looks during that wait.
+pub const CONFIRM_LOOK_MS: u64 = 20;
 /// Fetches that a shard runs at once for the traces of such a batch. All shards together must leave turns to users.
 pub const EARLIER_FETCHES_AT_ONCE: usize = 2;
 /// Credit in bytes that a survey takes for each late trace: most results without details have about 300 bytes.
@@ -221,7 +224,7 @@ pub const MAX_UNVERIFIED: usize = 16_384;
 pub const ENOUGH_VERIFIED: usize = 2_048;
 /// Candidates that it verifies together, as a search in archives does: about half the traces of a page.
 pub const VERIFIED_TOGETHER: usize = 256;
-/// Most traces that a survey lists instead of adding sums, if shards have moved: a second or two.
+/// Most traces that a survey lists instead of adding sums, while an hour is moving: a second or two.
 pub const MAX_LISTED_TRACES: f64 = 50_000.0;
 /// Parts of archives that a survey reads: about 100,000 traces. If more may match, it reads an even sample of them.
 pub const SURVEYED_PARTS: usize = 256;

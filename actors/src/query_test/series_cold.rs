@@ -391,8 +391,7 @@ async fn three_nodes_read_each_archived_page_once_beside_hot_hours() {
     }
 
     send(one, &[(1, 1), (1, 2), (2, 2)]).await;
-    // One node counts all shards, and a follower hears of a commit with the next record or tick.
-    pass(1).await;
+    // One node counts all shards, and must wait for the commits of those that it follows.
     for when in ["late and repeated spans in the journal", "and in a block"] {
         for node in &nodes {
             assert_spans(&*uncached(node), 23, when).await;

@@ -14,7 +14,7 @@ use crate::support::{HOUR, TestNode, apply, pass, span, trace_id};
 
 const TRACES: std::ops::Range<u8> = 1..40;
 
-fn open_blocks(cluster: &Cluster, node: u64) -> BlockStore {
+pub(super) fn open_blocks(cluster: &Cluster, node: u64) -> BlockStore {
     let dir = cluster.data_dir(node).join("blocks");
     BlockStore::open(Arc::new(RealDisk), &dir, BlockOptions::default()).unwrap()
 }

@@ -67,17 +67,18 @@ pub(super) async fn first(cluster: &Cluster, has_failed: bool) -> TestNode {
     node
 }
 
+pub(super) async fn join(cluster: &Cluster, number: u64) -> TestNode {
+    let options = NodeOptions {
+        recovery_window_seconds: WINDOW_SECONDS,
+        ..cluster.options(number, join_at(&[1]))
+    };
+    let node = Node::start(options, cluster.environment(number)).await;
+    cluster.test_node(node.unwrap())
+}
+
 /// Adds two nodes. Returns all, and the traces that these lead.
 pub(super) async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
-    let join = async |number| {
-        let options = NodeOptions {
-            recovery_window_seconds: WINDOW_SECONDS,
-            ..cluster.options(number, join_at(&[1]))
-        };
-        let node = Node::start(options, cluster.environment(number)).await;
-        cluster.test_node(node.unwrap())
-    };
-    let [second, third] = [join(2).await, join(3).await];
+    let [second, third] = [join(cluster, 2).await, join(cluster, 3).await];
     pass(20).await;
     let moved = Vec::from_iter(TRACES.filter(|trace| primary_of(&first, *trace) != NodeId(1)));
     assert!(!moved.is_empty());

@@ -2,6 +2,7 @@
 
 mod counted;
 mod damaged;
+mod divided;
 mod history;
 mod hours;
 mod joined;

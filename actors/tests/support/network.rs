@@ -32,6 +32,7 @@ pub struct Network {
     pub needs_keys: AtomicBool,
     /// Recorded requests by service, one of each length, because requests of different kinds differ in length.
     recorded: Mutex<BTreeMap<PeerService, Vec<Bytes>>>,
+    calls: Mutex<BTreeMap<PeerService, usize>>,
 }
 
 /// Most recorded requests of a service.
@@ -96,6 +97,12 @@ impl Network {
         recorded.get(&service).cloned().unwrap_or_default()
     }
 
+    /// The number of requests to a service so far.
+    #[allow(dead_code)] // not every test counts
+    pub fn calls(&self, service: PeerService) -> usize {
+        self.calls.lock().get(&service).copied().unwrap_or(0)
+    }
+
     /// Sends a request to the node at an address in the name of another node.
     #[allow(dead_code)] // not every test speaks
     pub fn send_as(
@@ -110,6 +117,7 @@ impl Network {
     }
 
     fn record(&self, service: PeerService, request: &Bytes) {
+        *self.calls.lock().entry(service).or_default() += 1;
         let mut recorded = self.recorded.lock();
         let recorded = recorded.entry(service).or_default();
         let is_new = recorded.iter().all(|other| other.len() != request.len());

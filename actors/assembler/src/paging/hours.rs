@@ -187,7 +187,7 @@ mod tests {
             shard.send(1, &[error_span(id, id - 1)]);
             shard.commit();
             shard.confirm();
-            let partial = shard.state.partial_traces(&tenant, Depth::Live);
+            let partial = shard.state.partial_traces(&tenant, Bucket(0), Depth::Live);
             assert_eq!(partial.len(), named, "{second}");
         }
     }

@@ -39,8 +39,6 @@ pub(crate) struct Counted<Sums> {
     pub(crate) receipt: Receipt,
     /// The data that only other nodes than the counting one hold. It is not in the receipt yet, because a search reaches it.
     pub(crate) lacking: Vec<MissingPart>,
-    /// The last bucket in which a shard was counted by another node than its open traces.
-    pub(crate) last_split: Option<Bucket>,
     /// The editions of the archives that the nodes knew.
     editions: BTreeSet<u64>,
 }
@@ -137,7 +135,6 @@ impl Coordinator {
             sums: request.no_sums(&local.shared)?,
             editions: BTreeSet::new(),
             receipt: Receipt::empty(scope.from, scope.to),
-            last_split: None,
             lacking: Vec::new(),
         };
         if self.local_part(&scope)?.is_some() {
@@ -180,8 +177,6 @@ impl<Q: CellQuery> Gathering<'_, Q> {
                     if self.replaces_damaged(node, (&cells, sharers), part.damage.as_ref()) => {}
                 Ok(part) => {
                     let counted = &mut self.counted;
-                    counted.last_split =
-                        cells.listed.keys().copied().chain(counted.last_split).max();
                     add_missing(&mut counted.lacking, lacks(self.scope, node, &cells));
                     counted.add::<Q>(part)?;
                 }

@@ -10,12 +10,12 @@ use spandrel_model::shard_set::ShardSet;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use super::peer::{ClusterQuery, PeerError};
+use super::peer::ClusterQuery;
 use super::scatter::scatter;
 use crate::coverage::{Part, Times, missing_part};
 use crate::limits::COLD_BESIDE_HOT_MS;
 use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope};
-use crate::store::Share;
+use crate::store::{Reading, Share};
 
 /// A holder's response.
 #[derive(Debug)]
@@ -114,25 +114,15 @@ impl Holders {
         Ok(scattered)
     }
 
-    /// Asks a holder that has replied a further question about some of its shards.
-    pub(crate) async fn ask_again<Q: ClusterQuery>(
+    /// Reads only the archives; `None` if no hour has moved.
+    pub(crate) async fn ask_archives<R: Reading>(
         &self,
-        query: &Q,
-        (node, part): (NodeId, Option<NodePart>),
+        reading: &R,
         deadline: Instant,
-    ) -> Result<Option<Part<Q::Value>>, PeerError> {
-        let coordinator = &self.coordinator;
-        Ok(match part.map(Share::of_part) {
-            Some(share) if coordinator.has_no_peers() => {
-                Some(coordinator.local().read(query, share, deadline).await?)
-            }
-            Some(share) => Some(coordinator.ask(query, (node, share), deadline).await?),
-            None => {
-                coordinator
-                    .read_archives(query, (Bucket(0), self.reads), deadline)
-                    .await?
-            }
-        })
+    ) -> Result<Option<Part<R::Value>>, PortError> {
+        self.coordinator
+            .read_archives(reading, (Bucket(0), self.reads), deadline)
+            .await
     }
 
     async fn ask_alone<Q: ClusterQuery>(

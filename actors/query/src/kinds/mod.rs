@@ -2,6 +2,7 @@
 //! knows where a span lies.
 
 pub(crate) mod counts;
+pub(crate) mod divided;
 pub(crate) mod names;
 pub(crate) mod search;
 pub(crate) mod series;

@@ -6,6 +6,7 @@ mod missing;
 mod part;
 #[cfg(test)]
 pub(crate) mod plan_test;
+mod trusted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,6 +22,7 @@ pub(crate) use self::cells::Cells;
 pub(crate) use self::cells::plan::{CellPlan, lacks};
 pub(crate) use self::missing::missing_parts;
 pub(crate) use self::part::NodePart;
+pub(crate) use self::trusted::{AnsweringHolder, trusted_holders};
 
 /// The data that a query needs.
 #[derive(Debug, Clone, Copy)]
@@ -75,23 +77,6 @@ pub(crate) fn uneven_shards(state: &ClusterState) -> ShardSet {
             .is_some_and(|shard| shard.isr.iter().any(|node| !holders.contains(node)))
     });
     uneven.map(|(key, _)| key.shard).collect()
-}
-
-/// The shards whose hours from `first` on several nodes must count, because no in-sync replica holds them all.
-pub(crate) fn split_shards(state: &ClusterState, first: Bucket) -> ShardSet {
-    let lacking = BTreeMap::from_iter(state.nodes.keys().map(|node| {
-        let shards = lacking_cells(state, *node, first).map(|(shard, _)| shard);
-        (node, ShardSet::from_iter(shards))
-    }));
-    let is_split = |shard: &ShardId| {
-        let mut replicas = state.shard(*shard).into_iter().flat_map(|one| &one.isr);
-        replicas.all(|node| lacking.get(node).is_none_or(|some| some.contains(*shard)))
-    };
-    lacking
-        .values()
-        .flat_map(ShardSet::iter)
-        .filter(is_split)
-        .collect()
 }
 
 /// The state of the nodes during a query.

@@ -297,7 +297,8 @@ proptest! {
             to: receipt.to,
             ..SearchFilter::default()
         };
-        let part = Part { damage, ..Part::of(FoundPage { traces, reached }, receipt) };
+        let divided = traces.iter().step_by(2).map(|found| (found.trace_id, found.start)).collect();
+        let part = Part { damage, ..Part::of(FoundPage { traces, reached, divided }, receipt) };
         let encoded = encode_search(part.clone(), SearchOrder::Newest);
         let decoded = decode_search(encoded_and_decoded(&encoded), &filter).unwrap();
         prop_assert_eq!(decoded, part);
@@ -400,7 +401,7 @@ proptest! {
             ..QueryRequest::default()
         };
         let damage_of_node = receipt.missing.first().cloned();
-        let found = Part { damage: damage_of_node, ..Part::of(FoundPage { traces, reached: Reached::End }, receipt) };
+        let found = Part { damage: damage_of_node, ..Part::of(FoundPage::new(traces, Reached::End), receipt) };
         let answer = QueryAnswer {
             answer: Some(query_answer::Answer::Search(encode_search(found, SearchOrder::Newest))),
             applied_index: 7,
@@ -435,10 +436,7 @@ fn a_page_that_is_too_large_for_a_message_is_cut_and_marked() {
         matched_spans: Vec::new(),
         details: None,
     });
-    let page = FoundPage {
-        traces: traces.collect(),
-        reached: Reached::End,
-    };
+    let page = FoundPage::new(traces.collect(), Reached::End);
     let encoded = encode_search(Part::of(page, Receipt::default()), SearchOrder::Newest);
     let bytes = encoded.encoded_len();
     assert!(bytes <= MAX_ANSWER_BYTES);

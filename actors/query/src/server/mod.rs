@@ -29,9 +29,9 @@ use tokio::time::Instant;
 
 use crate::coordinator::{not_member, read_in_sync};
 use crate::coverage::{Gap, Part, missing_in};
+use crate::kinds::divided::question::{DividedQuestion, encode_divided};
 use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
-use crate::kinds::search::continued::{Continuing, encode_continued};
 use crate::kinds::search::message::{decode_request, encode_search};
 use crate::kinds::series::Summing;
 use crate::kinds::series::message::{CellsRequest, decode_series_request, encode_series};
@@ -260,11 +260,11 @@ impl QueryServer {
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }
-            Question::Continued(asked) => {
-                let question = Continuing::decode(&tenant, &asked);
+            Question::Divided(asked) => {
+                let question = DividedQuestion::decode(&tenant, &asked);
                 let share = Share::of_part(decode_part(asked.part, shards)?);
                 let found = self.read(sender, &question, share).await?;
-                Answer::Continued(encode_continued(&found))
+                Answer::Divided(encode_divided(&found))
             }
             Question::Promote(question) => {
                 let trace_id = self.led_trace(&tenant, &question)?;

@@ -12,13 +12,15 @@ use crate::coverage::Gap;
 use crate::limits::COLD_CATCH_UP_MS;
 
 impl Store {
-    /// The wanted traces that some blocks continue, in the shards of this store, each with the hour of its block.
+    /// The wanted traces that some blocks continue, in the shards of this store, each with the hour of its block. It reads the
+    /// blocks that may have spans which start at `from` or later.
     pub(crate) fn continued_in_blocks(
         &self,
+        from: UnixNanos,
         is_read: impl Fn(&BlockInfo) -> bool,
         is_wanted: impl Fn(Bucket, &ContinuedTrace) -> bool,
     ) -> Result<Vec<(Bucket, ContinuedTrace)>, PortError> {
-        let (from, mut traces) = (*self.starts.start(), Vec::new());
+        let mut traces = Vec::new();
         for block in self
             .blocks(from)?
             .iter()

@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::PartialTrace;
+use spandrel_assembler::{Depth, PartialTrace};
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
+use spandrel_model::search::SearchFilter;
+use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
 
 use super::Store;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
-use crate::limits::MAX_CONTINUED_TRACES;
+use crate::limits::MAX_DIVIDED_TRACES;
 use crate::plan::{lacking_cells, uneven_shards};
 
 /// Traces, each with the latest start that it can have.
@@ -21,15 +24,55 @@ pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
 /// Selects the divided traces that a query needs.
 #[derive(Clone, Copy)]
 pub(crate) struct WantedDivided {
+    /// Traces that certainly start earlier are not wanted.
+    pub(crate) from: UnixNanos,
     /// The end of the range in which new spans are looked up first.
     pub(crate) checked_to: UnixNanos,
-    /// A series reads blocks in place of their archives.
-    pub(crate) is_of_series: bool,
+    pub(crate) purpose: Purpose,
+}
+
+/// The kind of query that needs divided traces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A holder reads all that it has of a shard.
+    Search,
+    /// A holder counts only cells that it holds.
+    Survey,
+    /// The same, and it reads its blocks in place of their archives.
+    Series,
+}
+
+impl WantedDivided {
+    pub(crate) fn of_traces(filter: &SearchFilter, purpose: Purpose) -> Self {
+        Self {
+            from: if filter.overlaps {
+                UnixNanos(0)
+            } else {
+                filter.from
+            },
+            checked_to: filter.to,
+            purpose,
+        }
+    }
 }
 
 impl Store {
+    /// The traces with spans in this store that may have earlier spans in moved hours or on other nodes.
+    pub(crate) async fn divided(
+        self: &Arc<Self>,
+        wanted: WantedDivided,
+    ) -> Result<LatestStarts, PortError> {
+        let named = match wanted.purpose {
+            _ if self.is_local() => self.divided_on_node(wanted).await,
+            // Different nodes may read the archives of one trace.
+            Purpose::Series => self.divided_in_archives().await,
+            Purpose::Search | Purpose::Survey => Ok(LatestStarts::new()),
+        };
+        Ok(self.tolerate(named, &self.starts)?.unwrap_or_default())
+    }
+
     /// The divided traces in the archives of shards whose hours different nodes hold.
-    pub(crate) async fn divided_in_archives(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
+    async fn divided_in_archives(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
         let shards = uneven_shards(&self.port.cluster.borrow());
         if shards.is_empty() {
             return Ok(LatestStarts::new());
@@ -37,37 +80,39 @@ impl Store {
         self.step(move |store| {
             let mut listed = store.continued_in_archives(UnixNanos(0))?;
             listed.retain(|trace| shards.contains(trace.shard));
-            if listed.len() > MAX_CONTINUED_TRACES {
+            if listed.len() > MAX_DIVIDED_TRACES {
                 store.note(Gap::Time);
             }
-            let named = listed.iter().take(MAX_CONTINUED_TRACES);
+            let named = listed.iter().take(MAX_DIVIDED_TRACES);
             Ok(named.map(|trace| (trace.trace_id, trace.start)).collect())
         })
         .await
     }
 
-    /// The traces with spans on this node that may have earlier ones in moved hours or on other nodes.
-    pub(crate) async fn divided(
+    async fn divided_on_node(
         self: &Arc<Self>,
         wanted: WantedDivided,
     ) -> Result<LatestStarts, Fault> {
+        let mut naming = Naming::new(self, wanted);
+        if naming.lacking.is_empty() && !self.port.has_any_moved() {
+            return Ok(naming.found);
+        }
         self.await_lists().await;
-        self.await_checks(wanted.checked_to).await?;
+        self.await_checks((wanted.from, wanted.checked_to)).await?;
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
-        let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
-        let live = self.ask_shards(&self.shards(), ask).await?;
-        let split = if wanted.is_of_series {
-            self.traces_of_split_shards(wanted.checked_to).await?
-        } else {
-            LatestStarts::new()
+        let old_before = naming.old_entries_before();
+        let ask = |depth, reply| {
+            let before = if depth == Depth::Live {
+                old_before
+            } else {
+                Bucket(0)
+            };
+            AssemblerMessage::PartialTraces(self.tenant.clone(), before, depth, reply)
         };
-        self.step(move |store| {
-            let mut naming = Naming::new(store, wanted);
+        let live = self.ask_shards(&self.shards(), ask).await?;
+        self.step(move |_| {
             naming.add_live(&live)?;
             naming.add_stored()?;
-            for (trace_id, start) in split {
-                naming.add(trace_id, start);
-            }
             Ok(naming.found)
         })
         .await
@@ -75,12 +120,15 @@ impl Store {
 }
 
 /// The search of a node for its divided traces.
-struct Naming<'a> {
-    store: &'a Store,
+struct Naming {
+    store: Arc<Store>,
     wanted: WantedDivided,
-    /// The hours of shards that other nodes hold in place of this one.
+    present: Bucket,
+    /// The hours of shards that other nodes hold in place of this node.
     lacking: BTreeSet<(ShardId, Bucket)>,
     moved: Range<Bucket>,
+    /// The shards in which this node would count both the blocks and the archives of a series.
+    reads_both_tiers: ShardSet,
     /// The newest of the moved hours whose traces the catalogue may not know.
     unknown_hour: Option<Bucket>,
     found: LatestStarts,
@@ -94,17 +142,23 @@ struct Suspect {
     last: Bucket,
 }
 
-impl<'a> Naming<'a> {
-    fn new(store: &'a Store, wanted: WantedDivided) -> Self {
+impl Naming {
+    fn new(store: &Arc<Store>, wanted: WantedDivided) -> Self {
         let (state, first) = (
             Arc::clone(&store.port.cluster.borrow()),
             store.shared.hidden_before(&store.tenant),
         );
         let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
         let lacking = lacking_cells(&state, store.shared.node, first);
+        let reads_both_tiers = match wanted.purpose {
+            Purpose::Series => held.without(&uneven_shards(&state)),
+            Purpose::Search | Purpose::Survey => ShardSet::default(),
+        };
         Self {
-            store,
+            store: Arc::clone(store),
             wanted,
+            present: Bucket::containing(store.shared.env.now(), store.port.bucket_nanos()),
+            reads_both_tiers,
             lacking: lacking
                 .filter(|cell| has_peers && held.contains(cell.0))
                 .collect(),
@@ -112,6 +166,21 @@ impl<'a> Naming<'a> {
             unknown_hour: store.shared.last_unknown_hour(&store.tenant),
             found: LatestStarts::new(),
         }
+    }
+
+    /// Entries of earlier hours may belong to a cell that another node counts: a restart can bring such entries back.
+    fn old_entries_before(&self) -> Bucket {
+        let past = self.lacking.iter().map(|(_, hour)| *hour);
+        let last = past.filter(|hour| *hour < self.present).max();
+        let last = last.filter(|_| self.wanted.purpose != Purpose::Search);
+        last.map_or(Bucket(0), |hour| Bucket(hour.0 + 1))
+    }
+
+    /// Whether a sum leaves this node's data of a cell unread. So a replica that is still copying names none of its parts.
+    fn is_unread(&self, shard: ShardId, hour: Bucket) -> bool {
+        self.wanted.purpose != Purpose::Search
+            && !self.store.share.part.live.contains(shard)
+            && self.lacking.contains(&(shard, hour))
     }
 
     /// Whether it lacks an hour, up to `last`, that may have spans of a trace which starts between `earliest` and `start`.
@@ -122,7 +191,7 @@ impl<'a> Naming<'a> {
         (start, earliest): (UnixNanos, UnixNanos),
         last: Bucket,
     ) -> bool {
-        let from = *self.store.starts.start();
+        let from = self.wanted.from;
         let first = self
             .store
             .first_bucket(if start < from { from } else { earliest });
@@ -153,7 +222,7 @@ impl<'a> Naming<'a> {
     }
 
     fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
-        if self.found.len() >= MAX_CONTINUED_TRACES {
+        if self.found.len() >= MAX_DIVIDED_TRACES {
             return self.store.note(Gap::Time);
         }
         let known = self.found.entry(trace_id).or_insert(latest_start);
@@ -165,7 +234,15 @@ impl<'a> Naming<'a> {
         for (shard, traces) in live {
             for trace in traces {
                 let (key, start, last) = ((*shard, trace.trace_id), trace.start, Bucket(u32::MAX));
-                if self.lacks(*shard, (start, start), last) {
+                if trace.bucket >= self.present && self.is_unread(*shard, trace.bucket) {
+                    continue;
+                }
+                let past = Bucket(self.present.0.saturating_sub(1));
+                if self.wanted.purpose != Purpose::Search
+                    && self.lacks_hour(*shard, trace.bucket, past)
+                {
+                    self.add(trace.trace_id, start);
+                } else if self.lacks(*shard, (start, start), last) {
                     suspects.push(Suspect { key, start, last });
                 }
                 all.push((key, start));
@@ -176,23 +253,21 @@ impl<'a> Naming<'a> {
     }
 
     fn add_stored(&mut self) -> Result<(), Fault> {
-        if self.lacking.is_empty() && self.moved.is_empty() {
-            return Ok(());
-        }
         // A block may have got spans since it was archived, also that of a moved hour.
         let moved_end = self.moved.end.start(self.store.port.bucket_nanos());
         let may_have_moved = |trace: &ContinuedTrace| {
             moved_end.0 > 0 && (trace.is_divided || trace.start < moved_end)
         };
         let is_wanted = |bucket, trace: &ContinuedTrace| {
-            may_have_moved(trace) || self.is_among_nodes(bucket, trace)
+            (may_have_moved(trace) || self.is_among_nodes(bucket, trace))
+                && !self.is_unread(trace.shard, bucket)
         };
         let (mut moved, mut suspects) = (Vec::new(), Vec::new());
-        for (bucket, trace) in self.store.continued_in_blocks(|_| true, is_wanted)? {
+        let from = self.wanted.from;
+        for (bucket, trace) in self.store.continued_in_blocks(from, |_| true, is_wanted)? {
             let (key, start) = ((trace.shard, trace.trace_id), trace.start);
             let is_among_nodes = self.is_among_nodes(bucket, &trace);
-            let may_start_earlier =
-                self.unknown_hour.is_some() && self.store.starts.contains(&start);
+            let may_start_earlier = self.unknown_hour.is_some() && start >= from;
             if trace.is_divided && (is_among_nodes || may_start_earlier) {
                 self.add(trace.trace_id, start);
             } else if is_among_nodes {
@@ -224,17 +299,17 @@ impl<'a> Naming<'a> {
         if self.moved.is_empty() || traces.is_empty() {
             return Ok(());
         }
-        let first = self.store.first_bucket(*self.store.starts.start());
+        let first = self.store.first_bucket(self.wanted.from);
         if self.unknown_hour >= Some(first) {
             traces
                 .iter()
                 .for_each(|(key, start)| self.add(key.1, *start));
             return Ok(());
         }
-        let store = self.store;
+        let store = Arc::clone(&self.store);
         for (key, start) in traces {
             let mut archives = store.archives_with(*key, self.moved.clone())?;
-            if self.wanted.is_of_series && !archives.is_empty() {
+            if self.reads_both_tiers.contains(key.0) && !archives.is_empty() {
                 let here = store.fragments(*key).map_err(Gap::damaged)?;
                 archives
                     .retain(|(head, _)| here.iter().all(|one| one.bucket != head.entry.id.bucket));
@@ -244,10 +319,7 @@ impl<'a> Naming<'a> {
                 .flat_map(|(head, parts)| parts.iter().map(|at| &head.parts[*at]));
             let latest = Vec::from_iter(parts.map(|part| *part.starts().end()));
             // After a failed lookup, the late part has a start of its own, which may lie in the range.
-            if latest
-                .iter()
-                .any(|one| one.max(start) >= store.starts.start())
-            {
+            if latest.iter().any(|one| *one.max(start) >= self.wanted.from) {
                 self.add(key.1, latest.into_iter().fold(*start, UnixNanos::min));
             }
         }

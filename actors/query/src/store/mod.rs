@@ -23,7 +23,6 @@ mod names;
 mod port;
 mod sample;
 mod scan;
-mod split;
 mod task;
 mod traces;
 
@@ -55,7 +54,7 @@ pub(crate) use self::candidates::planned::PlannedSearch;
 pub(crate) use self::candidates::sampled::SampledCandidates;
 pub(crate) use self::candidates::{Candidate, Candidates, Origin};
 pub(crate) use self::census::TraceSink;
-pub(crate) use self::divided::{LatestStarts, WantedDivided};
+pub(crate) use self::divided::{LatestStarts, Purpose, WantedDivided};
 pub(crate) use self::names::NameSink;
 pub(crate) use self::port::CORRUPT_BLOCK;
 pub(crate) use self::scan::{Effort, Scanned, SpanSelection, SpanSink, Weights, sums_know};

@@ -104,8 +104,10 @@ pub enum AssemblerMessage {
         Depth,
         oneshot::Sender<Vec<LiveTrace>>,
     ),
-    /// The traces whose entries lack earlier spans.
-    PartialTraces(TenantId, Depth, oneshot::Sender<Vec<PartialTrace>>),
+    /// The last record that the shard has applied.
+    Applied(oneshot::Sender<Lsn>),
+    /// The traces whose entries lack earlier spans, or belong to an hour before this one.
+    PartialTraces(TenantId, Bucket, Depth, oneshot::Sender<Vec<PartialTrace>>),
     /// Lists the oldest kept traces that wait for a page.
     KeptBacklog(PagingScope, oneshot::Sender<(Vec<(UnixNanos, u64)>, bool)>),
     /// Removes the traces that wait for a page and received their last span before this time.

@@ -272,8 +272,9 @@ impl AssemblerState {
             AssemblerMessage::LiveTraces(tenant, range, depth, reply) => {
                 let _ = reply.send(self.state.live_traces(&tenant, range, depth));
             }
-            AssemblerMessage::PartialTraces(tenant, depth, reply) => {
-                let _ = reply.send(self.state.partial_traces(&tenant, depth));
+            AssemblerMessage::Applied(reply) => drop(reply.send(self.state.applied())),
+            AssemblerMessage::PartialTraces(tenant, before, depth, reply) => {
+                let _ = reply.send(self.state.partial_traces(&tenant, before, depth));
             }
             AssemblerMessage::KeptBacklog(scope, reply) => {
                 let _ = reply.send(self.state.kept_backlog(self.pages(scope)));

@@ -25,7 +25,7 @@ pub(crate) struct Inheritor {
     pub(crate) assemblers: Arc<[ActorRef<AssemblerMessage>]>,
 }
 
-/// Where the records of a copy come from.
+/// The node that gives the records of a copy.
 #[derive(Debug, Clone, Copy)]
 enum Source {
     /// The primary, which gives only the shards of which it has the whole gap.

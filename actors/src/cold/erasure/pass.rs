@@ -1,4 +1,4 @@
-//! What the passes of an erasure over a node's files and over the store share: the report, and the directory for drafts.
+//! The report of an erasure and its directory for drafts, which the passes over a node's files and over the store share.
 
 use std::path::Path;
 use std::sync::Arc;

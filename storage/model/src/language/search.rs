@@ -16,7 +16,7 @@ pub const DROPS_HAVE_EXPIRED: &str =
     "dropped traces of this time are older than the recovery window, and are no longer known";
 /// The reason of the [`MissingPart`] of a replica that cannot tell whether its last records of a trace count.
 pub const SPANS_ARE_UNCONFIRMED: &str =
-    "this replica has newer spans of the trace, which the shard's primary has not confirmed";
+    "this replica has newer spans, which the shard's primary has not confirmed";
 
 /// A condition on one attribute, compared by the value's text.
 #[derive(Debug, Clone, PartialEq, Eq)]

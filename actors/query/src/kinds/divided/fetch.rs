@@ -1,4 +1,4 @@
-//! Evaluates a query on the spans that a fetch returns.
+//! Fetches the divided traces of a query, within its time and its bound for archives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,11 @@ use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
-use spandrel_model::search::{
-    ColdReads, FoundTrace, MissingPart, Receipt, SearchRequest, TraceState,
-};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::tenancy::Limit;
-use spandrel_runtime::{Shared, TraceSpans, describe};
+use spandrel_runtime::TraceSpans;
 use tokio::time::{Instant, timeout_at};
 
-use super::evaluation::left_of;
 use crate::coordinator::Coordinator;
 use crate::coverage::{Fault, Gap};
 use crate::kinds::trace::{Fetch, Marks};
@@ -24,13 +21,13 @@ use crate::limits::{
     COLD_BESIDE_HOT_MS, DIVIDED_FETCHES_AT_ONCE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES,
 };
 use crate::paid::Paid;
-use crate::store::{PlannedSearch, WholeTrace, stoppable};
+use crate::store::{WholeTrace, stoppable};
 
 pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing, count twice or have the figures of one part: if all nodes are up, allow more time or ask for a shorter range";
 
 impl Coordinator {
     /// Says that some divided traces were not fetched. It names a silent node as the likely cause, or else this one.
-    pub(crate) fn note_unfetched(&self, receipt: &mut Receipt) {
+    pub(super) fn note_unfetched(&self, receipt: &mut Receipt) {
         let silent = self.status(&self.state()).silent.first().copied();
         receipt.add_reasons(silent.unwrap_or(self.parts.node), [NOT_FETCHED.to_owned()]);
     }
@@ -41,7 +38,7 @@ pub(crate) struct Fetched {
     pub(crate) spans: TraceSpans,
     pub(crate) state: TraceState,
     pub(crate) decision: Option<DecisionView>,
-    extent: Option<TraceExtent>,
+    pub(crate) extent: Option<TraceExtent>,
     _paid: Paid,
 }
 
@@ -58,71 +55,11 @@ pub(crate) struct Fetching<'a> {
     pub(crate) deadline: Instant,
 }
 
-/// Fetches traces, each with the number of spans that some holder knows of. `take` gets the result of each, or `None` if it
-/// does not match. The receipt says if some cannot be read.
-pub(crate) async fn judge_all(
-    (coordinator, request): (&Coordinator, &SearchRequest),
-    traces: Vec<(TraceId, u32)>,
-    receipt: &mut Receipt,
-    deadline: Instant,
-    mut take: impl FnMut(TraceId, Option<FoundTrace>),
-) {
-    if traces.is_empty() {
-        return;
-    }
-    let (search, shared) = (
-        PlannedSearch::new(request.clone()),
-        Arc::clone(&coordinator.local().shared),
-    );
-    let projection = search.query().projection().clone();
-    let fetching = Fetching {
-        coordinator,
-        tenant: &request.tenant,
-        marks: Marks::Shown,
-        span_bytes: search.query().bytes_per_span(),
-        projection: Some(&projection),
-        deadline,
-    };
-    let judge = move |_, trace: &Fetched| judge(&shared, &search, trace);
-    fetching
-        .all(traces, receipt, judge, |id, found| {
-            take(id, found.flatten())
-        })
-        .await;
-}
-
-fn judge(
-    shared: &Shared,
-    search: &PlannedSearch,
-    trace: &Fetched,
-) -> Result<Option<FoundTrace>, Fault> {
-    if trace.state == TraceState::Dropped && !search.include_dropped {
-        return Ok(None);
-    }
-    let Some(mut found) = describe(shared, &search.tenant, trace.spans.clone()) else {
-        return Ok(None);
-    };
-    if let Some(extent) = trace.extent {
-        (found.start, found.duration) = (extent.start, extent.end.since(extent.start));
-    }
-    (found.state, found.policy, found.probability) = match &trace.decision {
-        Some(decision) => (trace.state, decision.policy.clone(), decision.probability),
-        None => (trace.state, String::new(), 1.0),
-    };
-    if !search
-        .plan
-        .admits((found.start, found.start.plus(found.duration)))
-    {
-        return Ok(None);
-    }
-    Ok(left_of(search, &trace.spans, Some(&found))?.map(|left| left.added_to(found)))
-}
-
 impl Fetching<'_> {
     /// Runs `work` on each trace, on a thread that may block. `take` gets its result, or `None` for a trace that is absent.
-    pub(crate) async fn all<T: Send + 'static>(
+    pub(super) async fn all<T: Send + 'static>(
         self,
-        traces: Vec<(TraceId, u32)>,
+        traces: Vec<TraceId>,
         receipt: &mut Receipt,
         work: impl Fn(TraceId, &Fetched) -> Result<T, Fault> + Send + Sync + 'static,
         mut take: impl FnMut(TraceId, Option<T>),
@@ -132,14 +69,13 @@ impl Fetching<'_> {
             .deadline
             .max(Instant::now().min(self.deadline) + Duration::from_millis(COLD_BESIDE_HOT_MS));
         let work = Arc::new(work);
-        let fetches = traces.into_iter().map(|(trace_id, spans)| {
+        let fetches = traces.into_iter().map(|trace_id| {
             let work = Arc::clone(&work);
             let mut reads = ColdReads::default();
             async move {
                 let done = async {
                     (Instant::now() < deadline).then_some(()).ok_or(Gap::Time)?;
-                    let fetched =
-                        timeout_at(deadline, Box::pin(self.one(trace_id, spans, &mut reads)));
+                    let fetched = timeout_at(deadline, Box::pin(self.one(trace_id, &mut reads)));
                     let Some(trace) = fetched.await.map_err(|_| Gap::Time)?? else {
                         return Ok(None);
                     };
@@ -191,12 +127,7 @@ impl Fetching<'_> {
         passes(Limit::ColdRequests, used.requests) || passes(Limit::ColdBytes, used.bytes)
     }
 
-    async fn one(
-        self,
-        trace_id: TraceId,
-        known_spans: u32,
-        reads: &mut ColdReads,
-    ) -> Result<Option<Fetched>, Fault> {
+    async fn one(self, trace_id: TraceId, reads: &mut ColdReads) -> Result<Option<Fetched>, Fault> {
         let fetch = Fetch::whole(self.tenant, trace_id);
         let found = self.coordinator.fetch(fetch, self.marks).await?;
         *reads = found.reads;
@@ -217,13 +148,11 @@ impl Fetching<'_> {
                 return Err(Gap::TooLarge(trace_id).into());
             }
         }
-        let spans = whole.spans;
-        let is_unread = !answer.missing.iter().all(MissingPart::has_expired);
-        if is_unread && spans.len() < known_spans.max(answer.span_count) as usize {
+        if !answer.missing.iter().all(MissingPart::has_expired) {
             return Err(Gap::Damaged.into());
         }
         Ok(Some(Fetched {
-            spans,
+            spans: whole.spans,
             state: answer.state,
             decision: answer.decision,
             extent: answer.extent,

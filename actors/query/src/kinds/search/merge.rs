@@ -67,7 +67,7 @@ pub(crate) fn merge_page(
     traces.truncate(limit);
     let last = traces.last().map(place);
     let reached = if is_cut { Reached::Until(last) } else { bound };
-    FoundPage { traces, reached }
+    FoundPage::new(traces, reached)
 }
 
 /// Summaries are cumulative, so the version with more spans is newer; among equals it is that of the replica that gets

@@ -147,10 +147,7 @@ fn no_trace_is_returned_beyond_the_position_that_every_node_has_reached() {
             9,
             &BTreeSet::new()
         ),
-        FoundPage {
-            traces: Vec::new(),
-            reached: Reached::Until(None)
-        }
+        FoundPage::new(Vec::new(), Reached::Until(None))
     );
 }
 

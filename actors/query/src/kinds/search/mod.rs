@@ -1,11 +1,8 @@
 //! Searches: rounds of questions to the holders, until the page is full.
 
-pub(crate) mod comparing;
-pub(crate) mod continued;
 pub(crate) mod details;
 pub(crate) mod divided;
 pub(crate) mod evaluation;
-pub(crate) mod fetched;
 pub(crate) mod merge;
 #[cfg(test)]
 pub(crate) mod merge_test;
@@ -27,10 +24,8 @@ use spandrel_model::search::{
 use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
-use self::comparing::Comparing;
-use self::continued::ContinuedTraces;
 use self::details::DetailBudget;
-use self::divided::WholeResults;
+use self::divided::DividedResults;
 use self::merge::{Found, Version, least_reached, merge_page};
 use self::message::{decode_search, encode_question};
 use self::page::{FoundPage, Reached, fill_page};
@@ -38,8 +33,9 @@ use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerFuture, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Times, missing_part};
+use crate::kinds::divided::DividedTraces;
 use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES};
-use crate::store::{Reading, Store};
+use crate::store::{Purpose, Reading, Store, WantedDivided};
 
 /// The question of one round.
 #[derive(Clone)]
@@ -75,7 +71,13 @@ impl Reading for SearchRound {
     fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
         Box::pin(async move {
             store.await_lists().await;
-            fill_page(store, self).await
+            store.await_confirmed().await?;
+            let wanted = WantedDivided::of_traces(&self.request.filter, Purpose::Search);
+            let (page, divided) = join(fill_page(store, self), store.divided(wanted)).await;
+            Ok(FoundPage {
+                divided: divided?,
+                ..page?
+            })
         })
     }
 }
@@ -145,10 +147,10 @@ impl Coordinator {
             ..Progress::default()
         };
         let mut details = DetailBudget::new(&local.shared, MAX_ANSWER_DETAIL_BYTES);
-        let (first, mut whole) = (request.cursor, WholeResults::default());
+        let range = (request.filter.from, request.filter.to);
+        let mut divided = DividedResults::new(DividedTraces::new(range));
         let mut round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
-        let continued = ContinuedTraces::ask(self, &request, deadline);
-        let (mut scattered, mut continued) = join(holders.ask(&round, deadline), continued).await;
+        let mut scattered = holders.ask(&round, deadline).await;
         let stopped = loop {
             let known = progress.found.len();
             let mut replies = match scattered.and_then(|round| round.add_to(&mut receipt)) {
@@ -156,16 +158,9 @@ impl Coordinator {
                 Err(error) if known > 0 && error.code == "memory" => break Some(Gap::Memory),
                 replies => replies?,
             };
-            let fetched = continued
-                .replace_in(&mut replies, (self, &request), &mut receipt, deadline)
+            let fetched = divided
+                .replace_in(&mut replies, (&holders, &request), &mut receipt, deadline)
                 .await;
-            let comparing = Comparing {
-                holders: &holders,
-                request: &request,
-                receipt: &mut receipt,
-                deadline,
-            };
-            whole.judge(comparing, &mut replies, &mut details).await;
             replies.extend(fetched);
             let erased = local.shared.erased(&self.state());
             let is_unfinished = progress.add(
@@ -200,9 +195,8 @@ impl Coordinator {
                 .missing
                 .extract_if(.., |part| is_left_for_later(part, &request, progress.next)),
         );
-        continued.conclude(&mut receipt);
+        divided.traces.conclude(&mut receipt);
         receipt.missing.extend(later);
-        whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
         Ok(SearchAnswer {
             traces: progress.found,
             next: progress.next,
@@ -248,7 +242,9 @@ impl Progress {
         let mut is_stopped = false;
         let mut answers = Vec::with_capacity(replies.len());
         for reply in replies {
-            let FoundPage { traces, reached } = reply.value;
+            let FoundPage {
+                traces, reached, ..
+            } = reply.value;
             // The node has stopped because its time or budget was used up, not because the page was full.
             let is_short = !reply.receipt.is_complete() && traces.len() < limit;
             is_stopped |= is_short && reached != Reached::End;
@@ -322,7 +318,7 @@ mod tests {
         Reply {
             node: NodeId(1),
             part: None,
-            value: FoundPage { traces, reached },
+            value: FoundPage::new(traces, reached),
             receipt,
         }
     }

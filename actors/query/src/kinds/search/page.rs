@@ -11,7 +11,7 @@ use super::details::DetailBudget;
 use super::verify::{Results, verify};
 use super::{SearchRound, unread_times};
 use crate::coverage::{Fault, Gap};
-use crate::store::{Candidates, PlannedSearch, Store, Task};
+use crate::store::{Candidates, LatestStarts, PlannedSearch, Store, Task};
 
 /// A page of results, and how far it is complete.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,6 +19,18 @@ pub(crate) struct FoundPage {
     /// In the total order.
     pub(crate) traces: Vec<FoundTrace>,
     pub(crate) reached: Reached,
+    /// The divided traces that the holder names, on this page or any other.
+    pub(crate) divided: LatestStarts,
+}
+
+impl FoundPage {
+    pub(crate) fn new(traces: Vec<FoundTrace>, reached: Reached) -> Self {
+        Self {
+            traces,
+            reached,
+            divided: LatestStarts::new(),
+        }
+    }
 }
 
 /// How far a response is complete: up to there, in the total order, it lacks only what its receipt names.
@@ -115,10 +127,11 @@ pub(crate) async fn fill_page(
         .found
         .into_iter()
         .take_while(|(place, _)| end.is_none_or(|end| *place <= end));
-    Ok(FoundPage {
-        traces: traces.map(|(_, found)| found).collect(),
-        reached: end.map_or(Reached::End, |_| Reached::Until(last)),
-    })
+    let reached = end.map_or(Reached::End, |_| Reached::Until(last));
+    Ok(FoundPage::new(
+        traces.map(|(_, found)| found).collect(),
+        reached,
+    ))
 }
 
 /// Returns true if no candidate is left.

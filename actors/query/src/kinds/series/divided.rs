@@ -1,5 +1,5 @@
-//! Counts the traces whose parts different nodes would count. None of these knows the weight and the structure of the whole
-//! trace, or which spans the parts share. So the coordinator fetches and counts them, and the nodes leave them out.
+//! Counts the divided traces of a series. No node knows the weight and the structure of such a trace, or which spans its
+//! parts share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::sums::{Adder, Sums};
 use super::{Summing, range_of};
 use crate::coordinator::{Coordinator, Counted};
 use crate::coverage::Fault;
-use crate::kinds::search::continued::{ContinuedTraces, Continuing, by_start};
-use crate::kinds::search::fetched::{Fetched, Fetching};
+use crate::kinds::divided::question::DividedQuestion;
+use crate::kinds::divided::{DividedTraces, Fetched, Fetching};
 use crate::kinds::trace::Marks;
-use crate::store::{SpanSelection, SpanSink, WantedDivided, Weights};
+use crate::store::{Purpose, SpanSelection, SpanSink, WantedDivided, Weights};
 
 impl Coordinator {
     /// Counts all cells, and each divided trace once.
@@ -29,42 +29,37 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Counted<Sums>, PortError> {
         let range = range_of(request);
-        let count_others = |judged| async move {
-            let judged = &judged;
-            self.count(&Summing { request, judged }, deadline).await
-        };
         // A single node has all parts.
         if self.has_no_peers() {
-            return count_others(BTreeSet::new()).await;
+            let judged = &BTreeSet::new();
+            return self.count(&Summing { request, judged }, deadline).await;
         }
         let fetched_by = deadline - deadline.saturating_duration_since(Instant::now()) / 3 * 2;
-        let question = Continuing {
+        let question = DividedQuestion {
             tenant: &request.tenant,
-            from: range.0,
             wanted: WantedDivided {
+                from: range.0,
                 checked_to: range.1,
-                is_of_series: true,
+                purpose: Purpose::Series,
             },
         };
-        let mut continued =
-            ContinuedTraces::ask_with(self, &question, (range.0, range), fetched_by).await;
-        let traces = by_start(std::mem::take(&mut continued.unjudged));
-        let fetched = self.count_fetched(request, traces, fetched_by);
-        let (sums, judged, receipt) = fetched.await?;
-        let mut counted = count_others(judged).await?;
+        let mut divided = DividedTraces::ask(self, &question, range, fetched_by).await;
+        let fetched = self.count_fetched(request, &mut divided, fetched_by);
+        let (sums, receipt) = fetched.await?;
+        let judged = &divided.judged;
+        let mut counted = self.count(&Summing { request, judged }, deadline).await?;
         counted.sums.merge(sums)?;
         counted.add_fetched(receipt);
-        continued.conclude(&mut counted.receipt);
+        divided.conclude(&mut counted.receipt);
         Ok(counted)
     }
 
-    /// Fetches and counts traces. Also returns those that could be read.
     async fn count_fetched(
         &self,
         request: &SeriesRequest,
-        traces: Vec<(TraceId, u32)>,
+        divided: &mut DividedTraces,
         deadline: Instant,
-    ) -> Result<(Sums, BTreeSet<TraceId>, Receipt), PortError> {
+    ) -> Result<(Sums, Receipt), PortError> {
         let (selection, aggregations) = selections(request);
         let adder = Adder::new(self.local(), request, &Arc::new(aggregations))?;
         let adder = Arc::new(Mutex::new(adder));
@@ -78,14 +73,14 @@ impl Coordinator {
             deadline,
         };
         let ((from, to), own) = (range_of(request), Arc::clone(&adder));
-        let (mut judged, mut receipt) = (BTreeSet::new(), Receipt::empty(from, to));
+        let mut receipt = Receipt::empty(from, to);
         let add = move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace);
-        fetching
-            .all(traces, &mut receipt, add, |id, _| judged.extend([id]))
+        divided
+            .judge(fetching, |_, _| true, &mut receipt, add, drop)
             .await;
         let empty = Sums::new(&self.local().shared, request)?;
         let sums = std::mem::replace(&mut adder.lock().sums, empty);
-        Ok((sums, judged, receipt))
+        Ok((sums, receipt))
     }
 }
 

@@ -1,8 +1,7 @@
 //! Surveys count all traces that a search finds.
 //!
-//! If a shard has moved during the range, the sums of its holders may overlap or leave a gap. So may those of a block and the
-//! archives of its hour. The results of a search do not, because they merge by their ids. So the traces are then listed,
-//! unless they are many.
+//! While an hour is being archived, or no node holds all its terms, the sums of its holders may overlap or leave a gap. The
+//! results of a search do not, because they merge by their ids. So the traces are then listed, unless they are many.
 
 pub(crate) mod message;
 mod tally;
@@ -14,7 +13,7 @@ use std::sync::Arc;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::future::PortFuture;
-use spandrel_model::ids::{Bucket, TenantId, TraceId};
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::search::{MissingPart, Receipt, TraceState, add_missing};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
@@ -24,11 +23,13 @@ use tokio::time::Instant;
 
 use self::message::{decode_survey, encode_survey_request};
 use self::tally::count_in;
-use super::search::continued::ContinuedTraces;
+use super::divided::DividedTraces;
+use super::divided::question::DividedQuestion;
+use super::search::divided::DividedResults;
 use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerFuture, WRONG_ANSWER};
 use crate::coverage::{Gap, Times};
 use crate::limits::MAX_LISTED_TRACES;
-use crate::store::{Reading, Store};
+use crate::store::{Purpose, Reading, Store, WantedDivided};
 
 impl Coordinator {
     pub(crate) async fn count_traces(
@@ -37,42 +38,38 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<SurveyAnswer, PortError> {
         let search = request.search();
-        let mut fetched = Receipt::empty(request.filter.from, request.filter.to);
-        let mut continued = ContinuedTraces::ask(
-            self,
-            &search,
-            deadline - deadline.saturating_duration_since(Instant::now()) * 2 / 3,
-        )
-        .await;
+        let range = (request.filter.from, request.filter.to);
+        let mut fetched = Receipt::empty(range.0, range.1);
+        let question = DividedQuestion {
+            tenant: &request.tenant,
+            wanted: WantedDivided::of_traces(&request.filter, Purpose::Survey),
+        };
+        let third = deadline - deadline.saturating_duration_since(Instant::now()) * 2 / 3;
+        let mut divided =
+            DividedResults::new(DividedTraces::ask(self, &question, range, third).await);
         let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        continued
+        divided
             .judge((self, &search), |_, _| true, &mut fetched, half)
             .await;
         let mut counted = self
             .count(
                 &Counting {
                     request,
-                    judged: &continued.judged,
+                    judged: &divided.traces.judged,
                 },
                 deadline,
             )
             .await?;
         counted.add_fetched(fetched);
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
-        for found in &continued.matching {
+        for found in &divided.matching {
             survey.add(&SurveyedTrace::from(found), 1.0);
         }
-        continued.conclude(&mut receipt);
+        divided.traces.conclude(&mut receipt);
         let unarchived = |part: &mut MissingPart| part.reason == Gap::Unarchived.to_string();
-        // A trace with spans in the hours of two nodes may count on both.
-        let is_split = receipt.missing.extract_if(.., unarchived).count() > 0
-            || counted.last_split
-                >= Some(Bucket::containing(
-                    request.filter.from,
-                    self.local().bucket_nanos(),
-                ));
-        survey.is_approximate |= is_split;
-        if (is_split || !counted.lacking.is_empty())
+        let is_moving = receipt.missing.extract_if(.., unarchived).count() > 0;
+        survey.is_approximate |= is_moving;
+        if (is_moving || !counted.lacking.is_empty())
             && let Some(listed) = self.count_listed(request, &survey, deadline).await
         {
             survey = listed;

@@ -37,6 +37,7 @@ pub(crate) async fn count_in(
     let request = Arc::new(PlannedSearch::for_survey(asked));
     let judged = &store.left_out(judged);
     store.await_lists().await;
+    store.await_confirmed().await?;
     let memory = Paid::for_scan(&store.shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?;
     let tally = Tally {
         survey: Survey::new(asked),

@@ -1,7 +1,7 @@
 //! Gives each cell to exactly one node. Pure.
 //!
-//! Replicas divide a trace into different fragments, so the same late span may lie in different buckets on two nodes.
-//! Therefore a whole shard goes to one node wherever one holds it, and is split by bucket only otherwise.
+//! Invariant: the node that gets a cell also gets the earlier cells of the shard, as far back as it holds them without a gap. So
+//! one node counts all hours of a trace, unless the node of its last hour lacks an earlier one and names it as divided.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,21 +84,25 @@ impl CellPlan {
                 live.then(|| plan.add_live(scope, wanted, (shard, is_compact), (&cells, &rank)));
             let live = live.flatten();
             let mut asked: BTreeSet<NodeId> = live.into_iter().collect();
-            for cell in &cells {
+            let mut later = live;
+            for cell in cells.iter().rev() {
                 let order = |node| {
+                    let holding = (cell.lacking(node).count(), Some(node) != later);
                     let distance = (Some(node) != live, !asked.contains(&node), node != scope.me);
-                    Some((cell.lacking(node).count(), rank(node)?, distance, node))
+                    Some((holding, rank(node)?, distance, node))
                 };
                 let best = cell.holders().filter_map(order).min();
                 let best = best.map(|(.., node)| node);
                 asked.extend(best);
+                later = best;
                 plan.add_stored(cell, shard, best, live);
             }
         }
         plan
     }
 
-    /// Chooses the in-sync replica that holds the most cells, among equals the primary or one that is asked already.
+    /// Chooses a whole replica, and among these the primary, which has applied all acknowledged records. A compact plan chooses
+    /// the replica with the most cells, and among these a node that is asked already.
     fn add_live(
         &mut self,
         scope: &QueryScope<'_>,
@@ -107,8 +111,10 @@ impl CellPlan {
         (cells, rank): (&[Cell<'_>], &dyn Fn(NodeId) -> Option<Rank>),
     ) -> Option<NodeId> {
         let record = scope.state.shard(shard)?;
+        let compared = if is_compact { cells.len() } else { 2 };
         let order = |&node: &NodeId| {
-            let held = cells.iter().filter(|cell| cell.is_held_by(node)).count();
+            let newest = cells.iter().rev().take(compared);
+            let held = newest.filter(|cell| cell.is_held_by(node)).count();
             let is_preferred = if is_compact {
                 self.asks.contains_key(&node)
             } else {

@@ -8,8 +8,8 @@ use spandrel_raft::state::NodeState::{Down, Up};
 
 use super::Cells;
 use super::plan::{CellPlan, lacks};
+use crate::plan::NodeStatus;
 use crate::plan::plan_test::{cluster, scope};
-use crate::plan::{NodeStatus, split_shards};
 
 const NODES: [(u64, NodeState); 4] = [(1, Up), (2, Up), (3, Up), (4, Down)];
 
@@ -52,17 +52,19 @@ fn a_shard_that_has_moved_is_split_by_bucket() {
 }
 
 #[test]
-fn a_shard_is_known_as_split_if_its_replicas_lack_only_a_later_hour() {
-    let holders: [(u32, u16, u64, &[u64]); 2] = [(0, 0, 1, &[1, 3]), (1, 0, 1, &[3])];
-    assert_eq!(owners(&plan(&[1], &holders)), ([1, 3, 1, 1], 1));
-    for (isr, first, is_split) in [(&[1][..], 0, true), (&[1], 2, false), (&[1, 3], 0, false)] {
-        let shards = split_shards(&cluster(&NODES, &[isr], &holders), Bucket(first));
-        assert_eq!(
-            shards.contains(ShardId(0)),
-            is_split,
-            "{isr:?} from {first}"
-        );
-    }
+fn the_node_of_an_hour_also_counts_the_earlier_hours_that_it_holds() {
+    let returned: [(u32, u16, u64, &[u64]); 2] = [(0, 0, 1, &[1, 3]), (1, 0, 1, &[3])];
+    assert_eq!(owners(&plan(&[1], &returned)), ([3, 3, 1, 1], 1));
+}
+
+#[test]
+fn a_whole_primary_counts_although_a_follower_holds_more_hours() {
+    let joined: [(u32, u16, u64, &[u64]); 3] = [
+        (1, 0, 1, &[1, 3]),
+        (2, 0, 1, &[1, 2, 3]),
+        (3, 0, 2, &[1, 2]),
+    ];
+    assert_eq!(owners(&plan(&[2, 1], &joined)), ([2, 1, 2, 2], 2));
 }
 
 #[test]

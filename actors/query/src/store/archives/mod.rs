@@ -278,6 +278,17 @@ impl QueryPort {
         oldest.is_some_and(|(bucket, _)| *bucket < settings.moved_before())
     }
 
+    /// The end of the last hour that has moved.
+    pub(crate) fn moved_end(&self) -> UnixNanos {
+        let moved_before = self.cold_settings().moved_before();
+        moved_before.start(self.bucket_nanos())
+    }
+
+    /// Late spans whose lookup has failed may continue a trace of any hour.
+    pub(crate) fn has_any_moved(&self) -> bool {
+        self.has_moved(Bucket(0))
+    }
+
     /// Whether spans can move to another tier at any moment.
     pub(crate) fn can_move(&self) -> bool {
         self.cold_settings().tier.is_some()

@@ -165,7 +165,8 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
                 .store
                 .step(|store| {
                     store.note_unarchived()?;
-                    Ok(store.continued_in_blocks(|_| true, |_, trace| trace.is_divided)?)
+                    let from = *store.starts.start();
+                    Ok(store.continued_in_blocks(from, |_| true, |_, trace| trace.is_divided)?)
                 })
                 .await?;
             let count = &mut *self.state();

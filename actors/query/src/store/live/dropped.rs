@@ -10,6 +10,7 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, SearchOrder, TraceState};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_raft::state::ShardRecord;
 use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordHead};
 use tokio::time::Instant;
 
@@ -373,8 +374,14 @@ impl Store {
         }
     }
 
+    /// A node that has lost the shard before its history had arrived fetches no more of it.
     pub(crate) fn note_lacking_history(&self, shard: ShardId) {
-        if self.shared.storage.checkpoints.gap(shard).is_some() {
+        let is_replica = || {
+            let state = self.port.cluster.borrow();
+            let mut replicas = state.shard(shard).into_iter().flat_map(ShardRecord::nodes);
+            replicas.any(|node| node == self.shared.node)
+        };
+        if self.shared.storage.checkpoints.gap(shard).is_some() && is_replica() {
             self.note_in(Gap::EarlierDrops, &self.starts, Some(shard));
         }
     }

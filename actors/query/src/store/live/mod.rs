@@ -1,5 +1,6 @@
 //! Traces that are in no block: the entries of the shards, and their records in the journal.
 
+mod confirmed;
 pub(crate) mod dropped;
 pub(crate) mod frames;
 pub(crate) mod matches;

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_assembler::UnverifiedTrace;
-use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::TraceState;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::AssemblerMessage;
 use tokio::time::{Instant, timeout_at};
 
-use crate::coverage::{Fault, Gap};
+use crate::coverage::{Fault, Gap, Times};
 use crate::limits::EARLY_CHECKS_MS;
 use crate::plan::lacking_cells;
 use crate::store::Store;
@@ -71,12 +70,9 @@ impl Store {
         found
     }
 
-    /// Makes the shards look up their new spans that start before a time, if only other nodes have some of their earlier hours.
-    pub(crate) async fn await_checks(self: &Arc<Self>, to: UnixNanos) -> Result<(), Fault> {
-        let (state, from) = (
-            Arc::clone(&self.port.cluster.borrow()),
-            *self.starts.start(),
-        );
+    /// Makes the shards look up their new spans that start in a range, if only other nodes have some of their earlier hours.
+    pub(crate) async fn await_checks(self: &Arc<Self>, (from, to): Times) -> Result<(), Fault> {
+        let state = Arc::clone(&self.port.cluster.borrow());
         if state.nodes.len() == 1 || to <= from {
             return Ok(());
         }

@@ -183,7 +183,7 @@ impl LiveFrames {
         let records = traces.iter().flat_map(|trace| &trace.references);
         let (mut ranks, mut frames) = (BTreeMap::new(), Vec::new());
         for &lsn in BTreeSet::from_iter(records) {
-            // A replica that has joined lacks older records, but has others that repeat their spans.
+            // A resync has repeated the spans of a record that a joining replica lacks.
             let Some(id) = journal.locate(shard, lsn).map_err(storage_error)? else {
                 continue;
             };

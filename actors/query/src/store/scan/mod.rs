@@ -271,6 +271,7 @@ impl Scan {
         store: &Arc<Store>,
         selection: SpanSelection,
     ) -> Result<(Arc<Self>, LiveFrames), Fault> {
+        store.await_confirmed().await?;
         let place = store.place(store.deadline).await?;
         *store.place.lock() = Some(place);
         let mut frames = LiveFrames::list(store, &selection).await?;
@@ -300,7 +301,7 @@ impl Scan {
         let (store, end) = (&self.store, self.store.starts.end().plus(1));
         // The block of a divided trace may not know its start.
         let is_read = |block: &BlockInfo| block.min_start < end || store.archives.get().is_some();
-        let listed = store.continued_in_blocks(is_read, |_, trace| {
+        let listed = store.continued_in_blocks(*store.starts.start(), is_read, |_, trace| {
             trace.is_divided || (trace.is_reweighed && trace.start < end)
         })?;
         let listed = listed

@@ -14,6 +14,7 @@ use spandrel_runtime::wire::query_request::Question;
 use self::details::{decode_details, encode_details};
 use super::page::{FoundPage, Reached};
 use crate::coverage::Part;
+use crate::kinds::divided::question::{decode_named, encode_named};
 use crate::message::{
     Malformed, decode_cursor, decode_part, decode_receipt, decode_state, decode_trace_id,
     encode_cursor, encode_part, encode_receipt, encode_state, malformed, parse_query,
@@ -74,7 +75,8 @@ pub(crate) fn encode_search(part: Part<FoundPage>, order: SearchOrder) -> wire::
         Reached::Until(cursor) => (false, cursor.map(encode_cursor)),
     };
     let receipt = encode_receipt(&part);
-    let mut bytes = receipt.encoded_len();
+    let divided = encode_named(&part.value.divided);
+    let mut bytes = receipt.encoded_len() + divided.as_ref().map_or(0, Message::encoded_len);
     let mut traces: Vec<wire::FoundTrace> = Vec::with_capacity(part.value.traces.len());
     let mut last = None;
     for found in part.value.traces {
@@ -94,6 +96,7 @@ pub(crate) fn encode_search(part: Part<FoundPage>, order: SearchOrder) -> wire::
         exhausted,
         reached,
         receipt: Some(receipt),
+        divided,
     }
 }
 
@@ -114,6 +117,7 @@ pub(crate) fn decode_search(
             } else {
                 Reached::Until(reached)
             },
+            divided: decode_named(answer.divided)?,
         }),
     )
 }
