@@ -9,6 +9,7 @@ mod joined;
 mod large;
 mod map;
 mod rates;
+mod reshaped;
 mod returned;
 mod twins;
 mod unarchived;

@@ -39,7 +39,8 @@ pub struct KeptTrace {
     pub stored: bool,
     /// The same, or a lookup has found spans of an earlier keep.
     pub has_earlier: bool,
-    /// No lookup has told whether there are such spans: none was needed, or the page could not wait for it.
+    /// No lookup has told whether there are such spans: none was needed, the page could not wait for it, or a resync has
+    /// repeated only the late spans.
     pub is_unchecked: bool,
     /// Later records of the trace wait for another fragment.
     pub has_rest: bool,

@@ -152,6 +152,7 @@ impl Writer<'_> {
         );
         let (mut described, mut compared, mut continuing) =
             (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        let may_continue = shared.storage.may_continue();
         for trace in group.iter_mut().filter(|trace| !trace.spans.is_empty()) {
             let id = trace.kept.trace_id;
             let Some(summary) = summarise(shared, arena, trace) else {
@@ -160,6 +161,8 @@ impl Writer<'_> {
             };
             let (node, kept) = (shared.node.0, &trace.kept);
             tracing::trace!(node, trace = %id, fragment = kept.fragment.0, references = ?kept.references, kept.stored, "writing a fragment");
+            let may_have_earlier =
+                kept.has_earlier || (kept.is_unchecked && may_continue(&summary));
             let spans = arena
                 .iter(&trace.spans)
                 .map(|(context, span)| PageSpan { context, span });
@@ -171,7 +174,7 @@ impl Writer<'_> {
             // A late keep lacks the spans in the journal of a node that is down.
             let lacks_spans = trace.spans.len() < kept.record.span_count as usize
                 && (!trace.is_cut || kept.record.follows_drop());
-            continuing.extend((kept.has_earlier || lacks_spans).then_some(id));
+            continuing.extend((may_have_earlier || lacks_spans).then_some(id));
         }
         if shared.env.buggify.triggers(Site::PagingFails) {
             return Err(std::io::Error::other("a simulated failure").into());

@@ -60,17 +60,17 @@ impl AssemblerState {
         });
     }
 
-    /// Marks a trace that seems late as continued when its page must be written before the lookup has answered.
+    /// Marks a trace that seems late as continued when its page must be written before a lookup has answered, and other nodes
+    /// have hours that this node lacks. The pager decides that for a trace without a summary, which stays unchecked.
     pub(super) fn assume_earlier_parts<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
-        let Some(cluster) = self.connections.cluster.get() else {
-            return;
-        };
-        let lacks_hours = LazyCell::new(|| cluster.last_lacking_hour(self.shard).is_some());
+        let cluster = self.connections.cluster.get();
+        let lacks_hours = LazyCell::new(|| {
+            cluster.is_some_and(|cluster| cluster.last_lacking_hour(self.shard).is_some())
+        });
         let may_continue = self.shared.storage.may_continue();
-        for kept in taken
-            .filter(|kept| kept.is_unchecked && kept.summary.as_ref().is_some_and(&may_continue))
-        {
-            kept.has_earlier |= *lacks_hours;
+        for kept in taken.filter(|kept| kept.is_unchecked) {
+            kept.is_unchecked = kept.summary.as_ref().is_none_or(&may_continue) && *lacks_hours;
+            kept.has_earlier |= kept.is_unchecked && kept.summary.is_some();
         }
     }
 
