@@ -270,7 +270,7 @@ pub const COUNTED_TOGETHER: usize = 2_048;
 pub const SCAN_TIME_PERCENT: u32 = 75;
 /// Percent of its time and of its bound in which a search for the slowest reads the parts with the longest traces first.
 pub const BY_DURATION_PERCENT: u32 = 15;
-/// Counts of all cells in one survey, if hours move meanwhile. A move takes seconds for each block.
+/// Counts of all cells in one query, if hours move or traces become divided meanwhile. A move takes seconds for each block.
 pub const COUNT_ATTEMPTS: u32 = 3;
 /// Blocks whose files a query for series keeps open: eight days. It opens older ones for each read, since a node opens 256.
 pub const HELD_SERIES_BLOCKS: usize = 192;

@@ -27,7 +27,7 @@ use crate::store::Share;
 pub(crate) trait CellQuery: ClusterQuery {
     /// Whether it counts traces and not spans. Only the node of a cell can tell which spans its tiers share, so it reads
     /// both. Traces with archived spans are left to the coordinator, which must therefore know the same archives.
-    const COUNTS_TRACES: bool;
+    fn counts_traces(&self) -> bool;
 
     fn no_sums(&self, shared: &Shared) -> Result<Self::Value, PortError>;
     fn merge(sums: &mut Self::Value, other: Self::Value) -> Result<(), PortError>;
@@ -83,7 +83,7 @@ impl Coordinator {
         query: &Q,
         deadline: Instant,
     ) -> Result<Counted<Q::Value>, PortError> {
-        if !Q::COUNTS_TRACES {
+        if !query.counts_traces() {
             return self.gather(query, deadline).await;
         }
         let (first, mut attempts) = (
@@ -121,7 +121,8 @@ impl Coordinator {
         }
     }
 
-    async fn gather<Q: CellQuery>(
+    /// Asks the nodes for their cells once, and reads no archives itself.
+    pub(crate) async fn gather<Q: CellQuery>(
         &self,
         request: &Q,
         deadline: Instant,
@@ -151,7 +152,7 @@ impl Coordinator {
             .moved_before()
             .min(Bucket::containing(self.now(), scope.bucket_nanos));
         let is_cold = scope.to.minus(1) <= first_hot.start(scope.bucket_nanos);
-        let nodes_read_archives = !Q::COUNTS_TRACES && local.has_moved(scope.first_bucket());
+        let nodes_read_archives = !request.counts_traces() && local.has_moved(scope.first_bucket());
         let gathering = Gathering {
             began: Instant::now(),
             is_compact: is_cold || nodes_read_archives,

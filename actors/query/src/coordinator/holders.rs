@@ -14,7 +14,7 @@ use super::peer::ClusterQuery;
 use super::scatter::scatter;
 use crate::coverage::{Part, Times, missing_part};
 use crate::limits::COLD_BESIDE_HOT_MS;
-use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope};
+use crate::plan::{NodePart, NodeStatus};
 use crate::store::{Reading, Share};
 
 /// A holder's response.
@@ -56,7 +56,6 @@ pub(crate) struct Holders {
     /// Only this shard; `None`: all.
     shard: Option<ShardId>,
     range: Times,
-    pub(crate) choice: HolderChoice,
     /// Nodes that have answered are not asked again.
     pub(crate) status: NodeStatus,
     /// Its use of the cold store so far.
@@ -70,7 +69,6 @@ impl Holders {
             coordinator: coordinator.clone(),
             shard,
             range,
-            choice: HolderChoice::One,
             reads: ColdReads::default(),
         }
     }
@@ -81,10 +79,7 @@ impl Holders {
         mut deadline: Instant,
     ) -> Result<Scattered<Q::Value>, PortError> {
         let (coordinator, state) = (&self.coordinator, self.coordinator.state());
-        let scope = QueryScope {
-            holders: self.choice,
-            ..coordinator.scope(&state, query.tenant(), self.shard, self.range)
-        };
+        let scope = coordinator.scope(&state, query.tenant(), self.shard, self.range);
         let mut scattered = match coordinator.local_part(&scope)? {
             Some(part) => self.ask_alone(query, part, deadline).await,
             None => scatter(&scope, &mut self.status, deadline, (coordinator, query)).await,

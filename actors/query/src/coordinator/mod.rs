@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use self::gate::Gate;
 use crate::coverage::Part;
 use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS};
-use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope, ScatterPlan};
+use crate::plan::{NodePart, NodeStatus, QueryScope, ScatterPlan};
 use crate::store::{QueryPort, Reading, Share};
 
 pub(crate) use self::admission::{Admitted, Weight};
@@ -107,7 +107,6 @@ impl Coordinator {
             from,
             to,
             hidden_before: self.parts.local.shared.hidden_before(tenant),
-            holders: HolderChoice::One,
         }
     }
 

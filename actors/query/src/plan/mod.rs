@@ -39,16 +39,6 @@ pub(crate) struct QueryScope<'a> {
     pub(crate) to: UnixNanos,
     /// The tenant's traces in earlier buckets have expired, though other tenants may keep those buckets.
     pub(crate) hidden_before: Bucket,
-    pub(crate) holders: HolderChoice,
-}
-
-/// The holders that are asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HolderChoice {
-    /// One for each piece of data.
-    One,
-    /// All that can be reached.
-    All,
 }
 
 /// The hours of shards, from `first` on, of which a node does not hold every term. One may come several times.
@@ -171,9 +161,6 @@ impl ScatterPlan {
         planner.live(&mut plan);
         let open = planner.stored(&mut plan);
         planner.cover(open, &mut plan);
-        if scope.holders == HolderChoice::All {
-            planner.add_every_holder(&mut plan);
-        }
         plan
     }
 
@@ -265,20 +252,6 @@ impl Planner<'_> {
             }
         }
         open
-    }
-
-    /// Adds the holders that the plan does not need. If one of them does not answer, no harm is done as long as another
-    /// one does.
-    fn add_every_holder(&self, plan: &mut ScatterPlan) {
-        let buckets = self.scope.state.holders.range(self.scope.first_bucket()..);
-        for (key, holders) in buckets.flat_map(|(_, records)| records.range(self.keys())) {
-            for node in holders {
-                let rank = self.status.rank(self.scope, *node, key.shard);
-                if rank.is_some_and(|rank| rank <= Rank::Silent) {
-                    plan.ask_stored(*node, key.shard);
-                }
-            }
-        }
     }
 
     /// The range of a bucket's keys that the query needs.

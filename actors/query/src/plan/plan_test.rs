@@ -12,7 +12,7 @@ use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState, Shar
 
 use super::missing::missing_parts;
 use super::part::NodePart;
-use super::{HolderChoice, NodeStatus, QueryScope, ScatterPlan, first_bucket};
+use super::{NodeStatus, QueryScope, ScatterPlan, first_bucket};
 
 const HOUR: u64 = 3_600 * UnixNanos::PER_SECOND;
 
@@ -72,7 +72,6 @@ pub(crate) fn scope(state: &ClusterState, me: u64) -> QueryScope<'_> {
         from: UnixNanos(0),
         to: UnixNanos(u64::MAX),
         hidden_before: Bucket(0),
-        holders: HolderChoice::One,
     }
 }
 
@@ -250,32 +249,6 @@ fn lost_data_is_missing_only_until_it_has_expired_for_the_tenant() {
 
 /// A primary that recalls the earlier spans of a dropped trace must query the nodes that were in sync at the time. A
 /// copy of the older data, even its own, has only kept traces.
-#[test]
-fn every_holder_is_queried_if_one_is_not_enough() {
-    let state = cluster(
-        &[(1, Up), (2, Up), (3, Down), (4, Up)],
-        &[&[1, 2], &[4]],
-        &[(7, 0, 1, &[1, 2, 3]), (7, 1, 1, &[4])],
-    );
-    let mut scope = scope(&state, 1);
-    scope.shard = Some(ShardId(0));
-    let asked = |scope: &QueryScope<'_>, status: &NodeStatus| {
-        let plan = ScatterPlan::new(scope, status);
-        assert!(plan.missing.is_empty());
-        asks(&plan)
-            .into_iter()
-            .map(|(node, ..)| node)
-            .collect::<Vec<_>>()
-    };
-    let mut status = NodeStatus::default();
-    assert_eq!(asked(&scope, &status), [1]);
-    scope.holders = HolderChoice::All;
-    assert_eq!(asked(&scope, &status), [1, 2, 3]);
-    status.late.insert(NodeId(2));
-    status.failed.insert(NodeId(3), "it is down".to_owned());
-    assert_eq!(asked(&scope, &status), [1]);
-}
-
 fn node_sets() -> impl Strategy<Value = Vec<u64>> {
     proptest::collection::btree_set(1u64..7, 1..4).prop_map(|set| set.into_iter().collect())
 }

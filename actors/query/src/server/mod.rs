@@ -45,8 +45,8 @@ use crate::limits::{
     QUERY_CREDIT_BYTES, QUERY_QUEUE_MS,
 };
 use crate::message::{
-    Chunks, ReaderOwner, Readers, SERIES_LIMIT, decode_part, decode_trace_id, encode_refusal,
-    malformed,
+    Chunks, ReaderOwner, Readers, SERIES_LIMIT, decode_cells, decode_part, decode_trace_id,
+    encode_refusal, malformed,
 };
 use crate::paid;
 use crate::plan::NodePart;
@@ -182,7 +182,7 @@ impl QueryServer {
         let question = request.question.ok_or_else(malformed("question"))?;
         let _running = match question {
             // Scans wait for turns of their own, possibly for seconds, and must not keep other queries waiting.
-            Question::Series(_) | Question::Survey(_) => None,
+            Question::Series(_) | Question::Survey(_) | Question::Divided(_) => None,
             _ => Some(self.running.acquire().await.map_err(|_| busy())?),
         };
         let mut cluster = self.cluster.clone();
@@ -262,7 +262,8 @@ impl QueryServer {
             }
             Question::Divided(asked) => {
                 let question = DividedQuestion::decode(&tenant, &asked);
-                let share = Share::of_part(decode_part(asked.part, shards)?);
+                let cells = decode_cells(&asked.live, &asked.listed, shards);
+                let share = Share::of_cells(cells.ok_or_else(malformed("cells"))?, 0, 0);
                 let found = self.read(sender, &question, share).await?;
                 Answer::Divided(encode_divided(&found))
             }

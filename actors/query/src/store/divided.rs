@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::{Depth, PartialTrace};
+use spandrel_assembler::PartialTrace;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::SearchFilter;
-use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
 
@@ -36,7 +35,7 @@ pub(crate) struct WantedDivided {
 pub(crate) enum Purpose {
     /// A holder reads all that it has of a shard.
     Search,
-    /// A holder counts only cells that it holds.
+    /// A holder counts only its cells, and may have more hours of a trace than these.
     Survey,
     /// The same, and it reads its blocks in place of their archives.
     Series,
@@ -63,12 +62,26 @@ impl Store {
         wanted: WantedDivided,
     ) -> Result<LatestStarts, PortError> {
         let named = match wanted.purpose {
-            _ if self.is_local() => self.divided_on_node(wanted).await,
+            _ if self.is_local() => Naming::new(self, wanted).run().await,
             // Different nodes may read the archives of one trace.
             Purpose::Series => self.divided_in_archives().await,
             Purpose::Search | Purpose::Survey => Ok(LatestStarts::new()),
         };
         Ok(self.tolerate(named, &self.starts)?.unwrap_or_default())
+    }
+
+    /// Notes a gap if a sum would count a part of a trace that the coordinator has not judged. The cells of this node, or
+    /// its traces, may have changed since it named them. To be called after the entries were listed.
+    pub(crate) async fn note_unjudged(
+        self: &Arc<Self>,
+        wanted: WantedDivided,
+        judged: &BTreeSet<TraceId>,
+    ) -> Result<(), Fault> {
+        let naming = Naming::new(self, wanted);
+        if !naming.lacking.is_empty() && !naming.run().await?.keys().all(|id| judged.contains(id)) {
+            self.note(Gap::Divided);
+        }
+        Ok(())
     }
 
     /// The divided traces in the archives of shards whose hours different nodes hold.
@@ -88,53 +101,21 @@ impl Store {
         })
         .await
     }
-
-    async fn divided_on_node(
-        self: &Arc<Self>,
-        wanted: WantedDivided,
-    ) -> Result<LatestStarts, Fault> {
-        let mut naming = Naming::new(self, wanted);
-        if naming.lacking.is_empty() && !self.port.has_any_moved() {
-            return Ok(naming.found);
-        }
-        self.await_lists().await;
-        self.await_checks((wanted.from, wanted.checked_to)).await?;
-        // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
-        let old_before = naming.old_entries_before();
-        let ask = |depth, reply| {
-            let before = if depth == Depth::Live {
-                old_before
-            } else {
-                Bucket(0)
-            };
-            AssemblerMessage::PartialTraces(self.tenant.clone(), before, depth, reply)
-        };
-        let live = self.ask_shards(&self.shards(), ask).await?;
-        self.step(move |_| {
-            naming.add_live(&live)?;
-            naming.add_stored()?;
-            Ok(naming.found)
-        })
-        .await
-    }
 }
 
 /// The search of a node for its divided traces.
 struct Naming {
     store: Arc<Store>,
     wanted: WantedDivided,
-    present: Bucket,
-    /// The hours of shards that other nodes hold in place of this node.
+    /// The hours of shards that other nodes hold or count in place of this node.
     lacking: BTreeSet<(ShardId, Bucket)>,
     moved: Range<Bucket>,
-    /// The shards in which this node would count both the blocks and the archives of a series.
-    reads_both_tiers: ShardSet,
     /// The newest of the moved hours whose traces the catalogue may not know.
     unknown_hour: Option<Bucket>,
     found: LatestStarts,
 }
 
-/// A trace whose start allows earlier spans in an hour, up to `last`, that this node lacks.
+/// A trace whose start allows earlier spans in a lacking hour, up to `last`.
 #[derive(Clone, Copy)]
 struct Suspect {
     key: TraceKey,
@@ -149,38 +130,78 @@ impl Naming {
             store.shared.hidden_before(&store.tenant),
         );
         let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
-        let lacking = lacking_cells(&state, store.shared.node, first);
-        let reads_both_tiers = match wanted.purpose {
-            Purpose::Series => held.without(&uneven_shards(&state)),
-            Purpose::Search | Purpose::Survey => ShardSet::default(),
-        };
+        let mut lacking = BTreeSet::from_iter(lacking_cells(&state, store.shared.node, first));
+        if store.cells().is_some() {
+            for (hour, records) in state.holders.range(store.first_bucket(wanted.from)..) {
+                let cells = records.keys().map(|key| (key.shard, *hour));
+                lacking.extend(cells.filter(|(shard, hour)| !store.counts(*hour, *shard)));
+            }
+        }
+        lacking.retain(|(shard, _)| has_peers && held.contains(*shard));
         Self {
             store: Arc::clone(store),
             wanted,
-            present: Bucket::containing(store.shared.env.now(), store.port.bucket_nanos()),
-            reads_both_tiers,
-            lacking: lacking
-                .filter(|cell| has_peers && held.contains(cell.0))
-                .collect(),
+            lacking,
             moved: first..store.port.cold_settings().moved_before(),
             unknown_hour: store.shared.last_unknown_hour(&store.tenant),
             found: LatestStarts::new(),
         }
     }
 
+    async fn run(mut self) -> Result<LatestStarts, Fault> {
+        let store = Arc::clone(&self.store);
+        if self.lacking.is_empty() && !store.port.has_any_moved() {
+            return Ok(self.found);
+        }
+        store.await_lists().await;
+        let range = (self.wanted.from, self.wanted.checked_to);
+        store.await_checks(range).await?;
+        // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
+        let before = self.old_entries_before();
+        let ask = |depth, reply| {
+            AssemblerMessage::PartialTraces(store.tenant.clone(), before, depth, reply)
+        };
+        let live = store.ask_shards(&store.shards(), ask).await?;
+        let name = move |_: &Store| {
+            self.add_live(&live)?;
+            self.add_stored()?;
+            Ok(self.found)
+        };
+        store.step(name).await
+    }
+
     /// Entries of earlier hours may belong to a cell that another node counts: a restart can bring such entries back.
     fn old_entries_before(&self) -> Bucket {
-        let past = self.lacking.iter().map(|(_, hour)| *hour);
-        let last = past.filter(|hour| *hour < self.present).max();
-        let last = last.filter(|_| self.wanted.purpose != Purpose::Search);
+        let store = &self.store;
+        let present = Bucket::containing(store.shared.env.now(), store.port.bucket_nanos());
+        let foreign = self.lacking.iter().filter(|(shard, hour)| {
+            *hour < present
+                && store.share.part.live.contains(*shard)
+                && !store.counts(*hour, *shard)
+        });
+        let last = foreign.map(|(_, hour)| *hour).max();
         last.map_or(Bucket(0), |hour| Bucket(hour.0 + 1))
     }
 
-    /// Whether a sum leaves this node's data of a cell unread. So a replica that is still copying names none of its parts.
-    fn is_unread(&self, shard: ShardId, hour: Bucket) -> bool {
-        self.wanted.purpose != Purpose::Search
-            && !self.store.share.part.live.contains(shard)
-            && self.lacking.contains(&(shard, hour))
+    /// Adds those of some traces that have a fragment in a counted cell. They also have spans here in a cell that another node
+    /// counts. That node may know nothing of them: a replica that had the first hour has not stored a repeated span.
+    fn add_partly_counted(&mut self, traces: &[(TraceKey, UnixNanos)]) -> Result<(), Gap> {
+        let keys = Vec::from_iter(traces.iter().map(|(key, _)| *key));
+        let fragments = self.store.fragments_of_all(&keys, None);
+        for (((shard, id), start), fragments) in traces.iter().zip(fragments.map_err(Gap::damaged)?)
+        {
+            let mut hours = fragments.iter().map(|fragment| fragment.bucket);
+            if hours.any(|hour| self.store.counts(hour, *shard)) {
+                self.add(*id, *start);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a trace that starts at a time may have spans in a counted cell before an hour that another node counts.
+    fn may_be_partly_counted(&self, shard: ShardId, start: UnixNanos, hour: Bucket) -> bool {
+        let mut earlier = self.store.first_bucket(start).0..hour.0;
+        earlier.any(|earlier| self.store.counts(Bucket(earlier), shard))
     }
 
     /// Whether it lacks an hour, up to `last`, that may have spans of a trace which starts between `earliest` and `start`.
@@ -230,25 +251,23 @@ impl Naming {
     }
 
     fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
-        let (mut all, mut suspects) = (Vec::new(), Vec::new());
+        let (mut all, mut suspects, mut foreign) = (Vec::new(), Vec::new(), Vec::new());
         for (shard, traces) in live {
             for trace in traces {
                 let (key, start, last) = ((*shard, trace.trace_id), trace.start, Bucket(u32::MAX));
-                if trace.bucket >= self.present && self.is_unread(*shard, trace.bucket) {
-                    continue;
-                }
-                let past = Bucket(self.present.0.saturating_sub(1));
-                if self.wanted.purpose != Purpose::Search
-                    && self.lacks_hour(*shard, trace.bucket, past)
-                {
+                if self.store.counts(trace.bucket, *shard) {
+                    let is_suspect = self.lacks(*shard, (start, start), last);
+                    suspects.extend(is_suspect.then_some(Suspect { key, start, last }));
+                } else if self.store.share.part.live.contains(*shard) {
                     self.add(trace.trace_id, start);
-                } else if self.lacks(*shard, (start, start), last) {
-                    suspects.push(Suspect { key, start, last });
+                } else {
+                    foreign.push((key, start));
                 }
                 all.push((key, start));
             }
         }
         self.add_suspects(&suspects)?;
+        self.add_partly_counted(&foreign)?;
         self.add_moved(&all)
     }
 
@@ -259,16 +278,17 @@ impl Naming {
             moved_end.0 > 0 && (trace.is_divided || trace.start < moved_end)
         };
         let is_wanted = |bucket, trace: &ContinuedTrace| {
-            (may_have_moved(trace) || self.is_among_nodes(bucket, trace))
-                && !self.is_unread(trace.shard, bucket)
+            may_have_moved(trace) || self.is_among_nodes(bucket, trace)
         };
-        let (mut moved, mut suspects) = (Vec::new(), Vec::new());
+        let (mut moved, mut suspects, mut foreign) = (Vec::new(), Vec::new(), Vec::new());
         let from = self.wanted.from;
         for (bucket, trace) in self.store.continued_in_blocks(from, |_| true, is_wanted)? {
             let (key, start) = ((trace.shard, trace.trace_id), trace.start);
             let is_among_nodes = self.is_among_nodes(bucket, &trace);
             let may_start_earlier = self.unknown_hour.is_some() && start >= from;
-            if trace.is_divided && (is_among_nodes || may_start_earlier) {
+            if !self.store.counts(bucket, trace.shard) {
+                foreign.extend(is_among_nodes.then_some((key, start)));
+            } else if trace.is_divided && (is_among_nodes || may_start_earlier) {
                 self.add(trace.trace_id, start);
             } else if is_among_nodes {
                 let last = Bucket(bucket.0 - 1);
@@ -277,11 +297,15 @@ impl Naming {
             moved.extend(may_have_moved(&trace).then_some((key, start)));
         }
         self.add_suspects(&suspects)?;
+        self.add_partly_counted(&foreign)?;
         Ok(self.add_moved(&moved)?)
     }
 
-    /// Whether other nodes may have earlier spans of a trace that the block of an hour continues.
+    /// Whether other nodes may have or count other spans of a trace that the block of an hour continues.
     fn is_among_nodes(&self, bucket: Bucket, trace: &ContinuedTrace) -> bool {
+        if !self.store.counts(bucket, trace.shard) {
+            return self.may_be_partly_counted(trace.shard, trace.start, bucket);
+        }
         if trace.is_divided {
             return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket);
         }
@@ -309,10 +333,12 @@ impl Naming {
         let store = Arc::clone(&self.store);
         for (key, start) in traces {
             let mut archives = store.archives_with(*key, self.moved.clone())?;
-            if self.reads_both_tiers.contains(key.0) && !archives.is_empty() {
+            if self.wanted.purpose == Purpose::Series && !archives.is_empty() {
                 let here = store.fragments(*key).map_err(Gap::damaged)?;
-                archives
-                    .retain(|(head, _)| here.iter().all(|one| one.bucket != head.entry.id.bucket));
+                archives.retain(|(head, _)| {
+                    let hour = head.entry.id.bucket;
+                    !store.counts(hour, key.0) || here.iter().all(|one| one.bucket != hour)
+                });
             }
             let parts = archives
                 .iter()

@@ -75,7 +75,7 @@ impl Fetching<'_> {
             async move {
                 let done = async {
                     (Instant::now() < deadline).then_some(()).ok_or(Gap::Time)?;
-                    let fetched = timeout_at(deadline, Box::pin(self.one(trace_id, &mut reads)));
+                    let fetched = timeout_at(deadline, Box::pin(self.twice(trace_id, &mut reads)));
                     let Some(trace) = fetched.await.map_err(|_| Gap::Time)?? else {
                         return Ok(None);
                     };
@@ -127,10 +127,22 @@ impl Fetching<'_> {
         passes(Limit::ColdRequests, used.requests) || passes(Limit::ColdBytes, used.bytes)
     }
 
+    /// A holder may stop, or hand its shard over, during a fetch. So an incomplete fetch is repeated once.
+    async fn twice(
+        self,
+        trace_id: TraceId,
+        reads: &mut ColdReads,
+    ) -> Result<Option<Fetched>, Fault> {
+        match Box::pin(self.one(trace_id, reads)).await {
+            Err(Fault::Fatal(_) | Fault::Gap(Gap::Damaged)) => self.one(trace_id, reads).await,
+            fetched => fetched,
+        }
+    }
+
     async fn one(self, trace_id: TraceId, reads: &mut ColdReads) -> Result<Option<Fetched>, Fault> {
         let fetch = Fetch::whole(self.tenant, trace_id);
         let found = self.coordinator.fetch(fetch, self.marks).await?;
-        *reads = found.reads;
+        *reads = reads.plus(found.reads);
         let TraceLookup::Found(mut answer) = found.lookup else {
             return Ok(None);
         };

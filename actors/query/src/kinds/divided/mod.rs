@@ -8,28 +8,33 @@
 //! 3. The parts on the holders count for nothing.
 //!
 //! A shard moves with its last two hours, so few traces are divided. A search gets the names with each page of results.
-//! Sums must leave the traces out while they count, so they ask first (`question`).
+//! Sums must leave the traces out while they count, so they ask first (`question`). A node that meets a further divided
+//! trace while it counts says so, and the coordinator begins again.
 
 mod fetch;
 pub(crate) mod question;
 
 use std::collections::BTreeSet;
 
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt, add_missing};
 use tokio::time::Instant;
 
 use self::question::DividedQuestion;
 use crate::coordinator::{Coordinator, Holders};
-use crate::coverage::{Fault, Times};
-use crate::plan::{HolderChoice, uneven_shards};
-use crate::store::LatestStarts;
+use crate::coverage::{Fault, Gap, Times};
+use crate::limits::COUNT_ATTEMPTS;
+use crate::plan::uneven_shards;
+use crate::store::{LatestStarts, Purpose};
 
 pub(crate) use self::fetch::{Fetched, Fetching, NOT_FETCHED};
 
 /// The divided traces of one query.
 pub(crate) struct DividedTraces {
     range: Times,
+    /// How often the nodes have been asked.
+    attempts: u32,
     waiting: LatestStarts,
     /// The traces whose fetch has been tried or ruled out.
     tried: BTreeSet<TraceId>,
@@ -43,6 +48,7 @@ impl DividedTraces {
     pub(crate) fn new(range: Times) -> Self {
         Self {
             range,
+            attempts: 0,
             waiting: LatestStarts::new(),
             tried: BTreeSet::new(),
             judged: BTreeSet::new(),
@@ -50,34 +56,49 @@ impl DividedTraces {
         }
     }
 
-    /// Asks every node that may count a cell of the range. Asks nothing if no hour has moved and no replica lacks an hour.
+    /// Asks the nodes that will count the cells. The first attempt asks nothing if no hour has moved and no replica lacks an
+    /// hour.
     pub(crate) async fn ask(
+        &mut self,
         coordinator: &Coordinator,
         question: &DividedQuestion<'_>,
-        range: Times,
         deadline: Instant,
-    ) -> Self {
-        let mut traces = Self::new(range);
-        let is_uneven =
-            !coordinator.has_no_peers() && !uneven_shards(&coordinator.state()).is_empty();
-        if !is_uneven && !coordinator.local().has_any_moved() {
-            return traces;
+    ) {
+        self.attempts += 1;
+        let is_even = coordinator.has_no_peers() || uneven_shards(&coordinator.state()).is_empty();
+        if self.attempts == 1 && is_even && !coordinator.local().has_any_moved() {
+            return;
         }
-        let mut holders = Holders::new(coordinator, None, question.times());
-        if is_uneven {
-            holders.choice = HolderChoice::All;
-        }
-        let mut receipt = Receipt::empty(range.0, range.1);
-        let asked = holders.ask(question, deadline).await;
-        match asked.and_then(|asked| asked.add_to(&mut receipt)) {
-            Ok(replies) => {
-                let named = replies.into_iter().flat_map(|reply| reply.value);
-                traces.add(&holders, question.tenant, named.collect());
+        let holders = Holders::new(coordinator, None, self.range);
+        let mut receipt = Receipt::empty(self.range.0, self.range.1);
+        let asked = async {
+            let mut named = coordinator.gather(question, deadline).await?;
+            if question.wanted.purpose == Purpose::Series
+                && !is_even
+                && let Some(mut archived) = holders.ask_archives(question, deadline).await?
+            {
+                named.sums.append(&mut archived.value);
+                named.receipt.add(archived.receipt);
+            }
+            Ok::<_, PortError>(named)
+        };
+        match asked.await {
+            Ok(named) => {
+                self.add(&holders, question.tenant, named.sums);
+                receipt = named.receipt;
             }
             Err(_) => coordinator.note_unfetched(&mut receipt),
         }
-        traces.add_missing(receipt);
-        traces
+        self.add_missing(receipt);
+    }
+
+    /// Whether a count that began at an instant has met further divided traces, and another attempt can judge them in time.
+    pub(crate) fn asks_again(&self, counted: &Receipt, began: Instant, deadline: Instant) -> bool {
+        let reason = Gap::Divided.to_string();
+        counted.missing.iter().any(|part| part.reason == reason)
+            && self.attempts < COUNT_ATTEMPTS
+            && self.tried.len() == self.judged.len()
+            && Instant::now() + began.elapsed() < deadline
     }
 
     /// Adds traces to those that wait for their fetch.
@@ -110,6 +131,10 @@ impl DividedTraces {
             &mut self.missing,
             parts.map(|part| MissingPart { from, to, ..part }),
         );
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,24 +1,27 @@
-//! Asks a holder to name its divided traces, before a series or a survey counts.
+//! Asks a node to name the divided traces of its cells, before a series or a survey counts.
 
 use std::sync::Arc;
 
 use spandrel_link::LinkClass;
+use spandrel_model::error::PortError;
 use spandrel_model::future::PortFuture;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::search::Receipt;
-use spandrel_runtime::wire;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
+use spandrel_runtime::{Shared, wire};
 
 use super::NOT_FETCHED;
-use crate::coordinator::{ClusterQuery, Peer, PeerFuture, WRONG_ANSWER};
-use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
+use crate::coordinator::{CellQuery, ClusterQuery, Peer, PeerFuture, WRONG_ANSWER};
+use crate::coverage::{Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
-use crate::message::{Malformed, encode_part};
+use crate::message::{Malformed, encode_listed, encode_shards};
 use crate::store::{LatestStarts, Purpose, Reading, Store, WantedDivided};
 
 pub(crate) struct DividedQuestion<'a> {
     pub(crate) tenant: &'a TenantId,
+    /// The range of the sum, which decides its cells.
+    pub(crate) range: Times,
     pub(crate) wanted: WantedDivided,
 }
 
@@ -33,12 +36,12 @@ impl<'a> DividedQuestion<'a> {
                 Purpose::Survey
             },
         };
-        Self { tenant, wanted }
-    }
-
-    /// The later spans of a trace may have arrived at any time.
-    pub(super) fn times(&self) -> Times {
-        (self.wanted.from, ALL_TIMES.1)
+        let range = (wanted.from, wanted.checked_to);
+        Self {
+            tenant,
+            range,
+            wanted,
+        }
     }
 }
 
@@ -50,7 +53,7 @@ impl Reading for DividedQuestion<'_> {
     }
 
     fn range(&self) -> Times {
-        self.times()
+        self.range
     }
 
     fn read<'a>(&'a self, store: &'a Arc<Store>) -> PortFuture<'a, Self::Value> {
@@ -61,8 +64,10 @@ impl Reading for DividedQuestion<'_> {
 impl ClusterQuery for DividedQuestion<'_> {
     fn ask<'a>(&'a self, peer: &'a Peer<'_>) -> PeerFuture<'a, Self::Value> {
         Box::pin(async move {
+            let cells = peer.share.cells.clone().unwrap_or_default();
             let question = Question::Divided(wire::DividedQuestion {
-                part: Some(encode_part(&peer.share.part)),
+                live: encode_shards(&cells.live),
+                listed: encode_listed(&cells),
                 from: self.wanted.from.0,
                 checked_to: self.wanted.checked_to.0,
                 is_of_series: self.wanted.purpose == Purpose::Series,
@@ -76,6 +81,21 @@ impl ClusterQuery for DividedQuestion<'_> {
                 ..Part::of(decode_named(answer.traces)?, Receipt::default())
             })
         })
+    }
+}
+
+impl CellQuery for DividedQuestion<'_> {
+    fn counts_traces(&self) -> bool {
+        self.wanted.purpose == Purpose::Survey
+    }
+
+    fn no_sums(&self, _: &Shared) -> Result<LatestStarts, PortError> {
+        Ok(LatestStarts::new())
+    }
+
+    fn merge(named: &mut LatestStarts, mut other: LatestStarts) -> Result<(), PortError> {
+        named.append(&mut other);
+        Ok(())
     }
 }
 

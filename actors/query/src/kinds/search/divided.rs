@@ -178,8 +178,8 @@ impl Round<'_> {
             .collect()
     }
 
-    /// The kept results of nodes that are not trusted with them, unless a trusted holder has returned as many spans. The
-    /// archives are always trusted.
+    /// The results of nodes that are not trusted with them, unless a trusted holder has returned as many spans. The archives
+    /// are always trusted, and so is a drop, whose spans have moved with the shard.
     fn not_trusted(
         &self,
         mut is_trusted: impl FnMut(&Reply<FoundPage>, &FoundTrace) -> bool,
@@ -190,8 +190,8 @@ impl Round<'_> {
         let (mut trusted_spans, mut others) = (BTreeMap::new(), Vec::new());
         for reply in self.replies {
             for found in &reply.value.traces {
-                let is_kept = found.state == TraceState::Kept;
-                if reply.part.is_none() || !is_kept || is_trusted(reply, found) {
+                let is_dropped = found.state == TraceState::Dropped;
+                if reply.part.is_none() || is_dropped || is_trusted(reply, found) {
                     let spans = trusted_spans.entry(found.trace_id).or_insert(0);
                     *spans = found.span_count.max(*spans);
                 } else if self.reached.covers(self.request.order.place_of(found)) {

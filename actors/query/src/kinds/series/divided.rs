@@ -34,22 +34,34 @@ impl Coordinator {
             let judged = &BTreeSet::new();
             return self.count(&Summing { request, judged }, deadline).await;
         }
-        let fetched_by = deadline - deadline.saturating_duration_since(Instant::now()) / 3 * 2;
         let question = DividedQuestion {
             tenant: &request.tenant,
+            range,
             wanted: WantedDivided {
                 from: range.0,
                 checked_to: range.1,
                 purpose: Purpose::Series,
             },
         };
-        let mut divided = DividedTraces::ask(self, &question, range, fetched_by).await;
-        let fetched = self.count_fetched(request, &mut divided, fetched_by);
-        let (sums, receipt) = fetched.await?;
-        let judged = &divided.judged;
-        let mut counted = self.count(&Summing { request, judged }, deadline).await?;
-        counted.sums.merge(sums)?;
-        counted.add_fetched(receipt);
+        let mut divided = DividedTraces::new(range);
+        let mut fetched = Vec::new();
+        let mut counted = loop {
+            let began = Instant::now();
+            let third = began + deadline.saturating_duration_since(began) / 3;
+            divided.ask(self, &question, third).await;
+            if divided.has_waiting() {
+                fetched.push(self.count_fetched(request, &mut divided, third).await?);
+            }
+            let judged = &divided.judged;
+            let counted = self.count(&Summing { request, judged }, deadline).await?;
+            if !divided.asks_again(&counted.receipt, began, deadline) {
+                break counted;
+            }
+        };
+        for (sums, receipt) in fetched {
+            counted.sums.merge(sums)?;
+            counted.add_fetched(receipt);
+        }
         divided.conclude(&mut counted.receipt);
         Ok(counted)
     }

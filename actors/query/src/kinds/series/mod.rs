@@ -203,7 +203,9 @@ impl Reading for Summing<'_> {
 }
 
 impl CellQuery for Summing<'_> {
-    const COUNTS_TRACES: bool = false;
+    fn counts_traces(&self) -> bool {
+        false
+    }
 
     fn no_sums(&self, shared: &Shared) -> Result<Sums, PortError> {
         Sums::new(shared, self.request)

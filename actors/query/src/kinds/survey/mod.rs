@@ -42,24 +42,24 @@ impl Coordinator {
         let mut fetched = Receipt::empty(range.0, range.1);
         let question = DividedQuestion {
             tenant: &request.tenant,
+            range,
             wanted: WantedDivided::of_traces(&request.filter, Purpose::Survey),
         };
-        let third = deadline - deadline.saturating_duration_since(Instant::now()) * 2 / 3;
-        let mut divided =
-            DividedResults::new(DividedTraces::ask(self, &question, range, third).await);
-        let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        divided
-            .judge((self, &search), |_, _| true, &mut fetched, half)
-            .await;
-        let mut counted = self
-            .count(
-                &Counting {
-                    request,
-                    judged: &divided.traces.judged,
-                },
-                deadline,
-            )
-            .await?;
+        let mut divided = DividedResults::new(DividedTraces::new(range));
+        let mut counted = loop {
+            let began = Instant::now();
+            let third = began + deadline.saturating_duration_since(began) / 3;
+            divided.traces.ask(self, &question, third).await;
+            let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+            divided
+                .judge((self, &search), |_, _| true, &mut fetched, half)
+                .await;
+            let judged = &divided.traces.judged;
+            let counted = self.count(&Counting { request, judged }, deadline).await?;
+            if !divided.traces.asks_again(&counted.receipt, began, deadline) {
+                break counted;
+            }
+        };
         counted.add_fetched(fetched);
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
         for found in &divided.matching {
@@ -159,7 +159,9 @@ impl ClusterQuery for Counting<'_> {
 }
 
 impl CellQuery for Counting<'_> {
-    const COUNTS_TRACES: bool = true;
+    fn counts_traces(&self) -> bool {
+        true
+    }
 
     fn no_sums(&self, _: &Shared) -> Result<Survey, PortError> {
         Ok(Survey::new(self.request))

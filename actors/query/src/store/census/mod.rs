@@ -33,11 +33,11 @@ use spandrel_storage::block::BlockInfo;
 use self::matches::Matches;
 use self::pages::Method;
 use self::sample::IndexSample;
-use super::Store;
 use super::archives::Archives;
 use super::candidates::Candidate;
 use super::candidates::planned::PlannedSearch;
 use super::task::Task;
+use super::{Purpose, Store, WantedDivided};
 use crate::coverage::{Fault, Gap};
 use crate::limits::RESULT_CREDIT_BYTES;
 
@@ -155,6 +155,8 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         let scanning = self.until(self.store.after_percent(MATCH_TIME_PERCENT));
         optional(scanning.match_journal().await)?;
         let in_effect = self.count_live().await?;
+        let wanted = WantedDivided::of_traces(&asked.0.filter, Purpose::Survey);
+        self.store.note_unjudged(wanted, asked.1).await?;
         let method = self.choose_method(asked).await?;
         if let Method::Scan(latest) = method {
             optional(scanning.match_blocks(latest).await)?;

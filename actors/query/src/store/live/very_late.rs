@@ -88,7 +88,8 @@ impl Store {
             return Ok(());
         }
         let ask = |_, reply| AssemblerMessage::CheckNow(self.tenant.clone(), (from, to), reply);
-        let mut until = self.after_percent(25);
+        let mut until = Instant::now();
+        until += self.deadline.saturating_duration_since(until) / 4;
         if self.port.is_any_node_down() {
             until = until.min(Instant::now() + Duration::from_millis(EARLY_CHECKS_MS));
         }

@@ -54,13 +54,13 @@ use self::journal::{JournalScan, LiveSpans};
 use self::pages::CountedTimes;
 use self::sums::PagesWith;
 use self::traces::Scattered;
-use super::Store;
 use super::allowance::Allowance;
 use super::archives::ListedArchive;
 use super::archives::parts::{ArchiveKey, Place};
 use super::sample::{self, Pending};
 use super::task::Task;
 use super::traces::{Located, TraceKey};
+use super::{Purpose, Store, WantedDivided};
 use crate::coverage::{Fault, Gap, Starts, overlap};
 use crate::limits::SERIES_TRACE_REACH_NANOS;
 use crate::paid::Paid;
@@ -275,6 +275,12 @@ impl Scan {
         let place = store.place(store.deadline).await?;
         *store.place.lock() = Some(place);
         let mut frames = LiveFrames::list(store, &selection).await?;
+        let wanted = WantedDivided {
+            from: *store.starts.start(),
+            checked_to: store.starts.end().plus(1),
+            purpose: Purpose::Series,
+        };
+        store.note_unjudged(wanted, &selection.left_out).await?;
         let needs_traces = !selection.of_traces.is_empty();
         store.is_sensitive.store(needs_traces, Ordering::Relaxed);
         let around = u64::from(needs_traces) * SERIES_TRACE_REACH_NANOS;
