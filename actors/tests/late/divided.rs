@@ -83,6 +83,28 @@ async fn a_former_replica_judges_the_traces_of_its_hours_alone() {
     stop_all(nodes.map(|one| one.node)).await;
 }
 
+/// The new primary has inherited the dropped spans, so a late keep needs no other node.
+#[tokio::test(start_paused = true)]
+async fn a_late_keep_after_a_move_is_not_divided() {
+    let cluster = single_copies();
+    let first = first(&cluster, true).await;
+    cluster.clock.jump(3 * HOUR);
+    pass(15).await;
+    store(&first, &renumbered(roots(false))).await;
+    let (nodes, _) = grow(&cluster, first).await;
+
+    nodes[0]
+        .send(&TenantId::default(), &renumbered(jobs(true)))
+        .await;
+    pass(15).await;
+    for node in &nodes {
+        node.flush().await;
+    }
+
+    assert_no_fetch(&cluster, &nodes, 2).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
 /// The former replica answers for an old hour, and also has the first spans of newer traces.
 #[tokio::test(start_paused = true)]
 async fn the_outdated_part_on_a_former_replica_is_no_result() {

@@ -4,14 +4,16 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::search::SearchOrder;
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::splitmix;
 use spandrel_runtime::Clock;
 
 use super::found;
 use crate::flows::value;
 use crate::support::members::{Cluster, join_at, stop_all, until};
-use crate::support::{HOUR, Sent, TestNode, pass, span};
+use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span};
 
 const NEW_TRACES: u8 = 10;
 const ROUNDS: u8 = 4;
@@ -75,7 +77,11 @@ impl Reshaped {
             }
         }
         for trace in (1..=NEW_TRACES).map(|number| round * NEW_TRACES + number) {
-            new.extend([(span(trace, 1, 0), now), (span(trace, 2, 1), now)]);
+            let root = Sent {
+                error: true,
+                ..span(trace, 1, 0)
+            };
+            new.extend([(root, now), (span(trace, 2, 1), now)]);
         }
         let spans = new.iter().chain(&repeated).map(|(sent, at)| Sent {
             before_ms: now.since(*at) / UnixNanos::PER_MILLI,
@@ -136,8 +142,11 @@ impl Reshaped {
     }
 }
 
-async fn answers_stay_exact(seed: u64) {
+async fn answers_stay_exact(seed: u64, policy: &str) {
     let mut reshaped = Reshaped::found(seed).await;
+    apply::<PolicyFile>(&reshaped.first().node, policy)
+        .await
+        .unwrap();
     reshaped.settle().await;
     for round in 0..ROUNDS {
         reshaped.send(round).await;
@@ -184,6 +193,11 @@ async fn answers_stay_exact(seed: u64) {
 
 /// A joining replica stored a repeated span as a trace of its own, if a resync had brought the span with its keep.
 #[tokio::test(start_paused = true)]
-async fn searches_counts_and_series_stay_exact() {
-    answers_stay_exact(1).await;
+async fn answers_stay_exact_if_late_spans_are_kept_at_once() {
+    answers_stay_exact(1, KEEP_ALL_POLICY).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_stay_exact_if_late_spans_are_kept_only_for_their_trace() {
+    answers_stay_exact(2, ERRORS_ONLY).await;
 }

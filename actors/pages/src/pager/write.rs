@@ -161,8 +161,9 @@ impl Writer<'_> {
             };
             let (node, kept) = (shared.node.0, &trace.kept);
             tracing::trace!(node, trace = %id, fragment = kept.fragment.0, references = ?kept.references, kept.stored, "writing a fragment");
-            let may_have_earlier =
-                kept.has_earlier || (kept.is_unchecked && may_continue(&summary));
+            // A keep that follows a drop names all earlier records of its trace.
+            let is_doubtful = kept.is_unchecked && !kept.record.follows_drop();
+            let may_have_earlier = kept.has_earlier || (is_doubtful && may_continue(&summary));
             let spans = arena
                 .iter(&trace.spans)
                 .map(|(context, span)| PageSpan { context, span });
