@@ -86,9 +86,12 @@ async fn a_shard_that_has_moved_is_counted_by_the_holders_of_its_hours() {
     assert_spans(&query, 3, "in two hours on two nodes").await;
 
     store(2, &[4]).await;
-    let (count, missing) = incomplete(&query).await;
-    assert_eq!((count, &missing.shards[..]), (3.0, &[ShardId(0)][..]));
-    assert!(missing.reason.contains("different nodes count"));
+    assert_spans(
+        &query,
+        4,
+        "with a span in an hour that the other node counts",
+    )
+    .await;
 
     cluster.change(|state| {
         let records = state

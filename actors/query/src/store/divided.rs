@@ -78,7 +78,7 @@ impl Store {
         judged: &BTreeSet<TraceId>,
     ) -> Result<(), Fault> {
         let naming = Naming::new(self, wanted);
-        if !naming.lacking.is_empty() && !naming.run().await?.keys().all(|id| judged.contains(id)) {
+        if naming.shares_hours() && !naming.run().await?.keys().all(|id| judged.contains(id)) {
             self.note(Gap::Divided);
         }
         Ok(())
@@ -148,9 +148,15 @@ impl Naming {
         }
     }
 
+    /// Whether other nodes hold or count some hours of its shards.
+    fn shares_hours(&self) -> bool {
+        let part = &self.store.share.part;
+        !self.lacking.is_empty() || part.live != part.stored
+    }
+
     async fn run(mut self) -> Result<LatestStarts, Fault> {
         let store = Arc::clone(&self.store);
-        if self.lacking.is_empty() && !store.port.has_any_moved() {
+        if !self.shares_hours() && !store.port.has_any_moved() {
             return Ok(self.found);
         }
         store.await_lists().await;

@@ -125,24 +125,7 @@ impl<Sink: SpanSink> Counter<Sink> {
                 .zip(marks)
                 .for_each(|(one, mark)| one.1 = Some(mark));
         }
-        let foreign = fragments.extract_if(.., |one| is_foreign(one));
-        // Another node counts these, although this one may count a part of their trace.
-        let foreign = Vec::from_iter(foreign.map(|(one, _)| trace_of(&one)).filter(|key| {
-            store.share.part.stored.contains(key.0)
-                && !self.scan.selection.left_out.contains(&key.1)
-        }));
-        if !foreign.is_empty() {
-            let others = store
-                .fragments_of_all(&foreign, Some(&store.starts))
-                .map_err(Gap::damaged)?;
-            for one in others
-                .iter()
-                .flatten()
-                .filter(|one| store.counts(one.bucket, one.shard))
-            {
-                store.note_in(Gap::Divided, &store.starts, Some(one.shard));
-            }
-        }
+        fragments.retain(|one| !is_foreign(one));
         let mut contexts = match self.contexts.take() {
             Some((bucket, known)) if bucket == page.bucket => known,
             _ => self
