@@ -19,7 +19,7 @@ use crate::coverage::Fault;
 use crate::kinds::divided::{DividedTraces, Fetched, Fetching};
 use crate::kinds::trace::Marks;
 use crate::kinds::trace::earlier_parts::StoredAmong;
-use crate::plan::{AnsweringHolder, trusted_holders};
+use crate::plan::{AnsweringHolder, first_bucket, trusted_holders};
 use crate::store::{LatestStarts, PlannedSearch};
 
 /// The divided traces of a search or a survey, and those that match.
@@ -95,6 +95,7 @@ impl DividedResults {
         };
         let mut named = round.of_outdated_holders();
         named.extend(round.of_moved_hours(deadline).await);
+        named.extend(round.of_unfinished_archives());
         for reply in &mut *replies {
             named.append(&mut reply.value.divided);
         }
@@ -142,6 +143,9 @@ impl Round<'_> {
         );
         let mut trusted_by_cell = BTreeMap::new();
         self.not_trusted(|reply, found| {
+            if reply.part.is_none() {
+                return true;
+            }
             let shard = local.shard(&self.request.tenant, found.trace_id);
             let hour = Bucket::containing(found.start, local.bucket_nanos());
             let answering = self.replies.iter().filter_map(|reply| {
@@ -162,7 +166,8 @@ impl Round<'_> {
     /// The results of nodes that the archives may have more spans of. A block stays for a while after its hour has moved.
     async fn of_moved_hours(&self, deadline: Instant) -> LatestStarts {
         let moved_end = self.holders.coordinator.local().moved_end();
-        let results = self.not_trusted(|_, found| found.start >= moved_end);
+        let results =
+            self.not_trusted(|reply, found| reply.part.is_none() || found.start >= moved_end);
         if results.is_empty() {
             return results;
         }
@@ -178,8 +183,23 @@ impl Round<'_> {
             .collect()
     }
 
-    /// The results of nodes that are not trusted with them, unless a trusted holder has returned as many spans. The archives
-    /// are always trusted, and so is a drop, whose spans have moved with the shard.
+    /// The results of archives that a node may have more spans of. An hour moves with the first archive of one holder, and
+    /// the other holders keep their blocks until they have added their own spans.
+    fn of_unfinished_archives(&self) -> LatestStarts {
+        let coordinator = &self.holders.coordinator;
+        let (state, local) = (coordinator.state(), coordinator.local());
+        let first_hot = Bucket::containing(local.moved_end(), local.bucket_nanos());
+        self.not_trusted(|reply, found| {
+            let shard = local.shard(&self.request.tenant, found.trace_id);
+            let first = first_bucket(found.start, local.bucket_nanos()).min(first_hot);
+            let mut hours = state.holders.range(first..first_hot);
+            reply.part.is_some()
+                || !hours.any(|(_, records)| records.keys().any(|key| key.shard == shard))
+        })
+    }
+
+    /// The results of holders that are not trusted with them, unless a trusted holder has returned as many spans. A drop is
+    /// always trusted, because its spans have moved with the shard.
     fn not_trusted(
         &self,
         mut is_trusted: impl FnMut(&Reply<FoundPage>, &FoundTrace) -> bool,
@@ -191,7 +211,7 @@ impl Round<'_> {
         for reply in self.replies {
             for found in &reply.value.traces {
                 let is_dropped = found.state == TraceState::Dropped;
-                if reply.part.is_none() || is_dropped || is_trusted(reply, found) {
+                if is_dropped || is_trusted(reply, found) {
                     let spans = trusted_spans.entry(found.trace_id).or_insert(0);
                     *spans = found.span_count.max(*spans);
                 } else if self.reached.covers(self.request.order.place_of(found)) {
