@@ -3,7 +3,6 @@
 use spandrel_assembler::EarlierPart;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::future::{BoxFuture, PortFuture};
-use spandrel_model::ids::Term;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
@@ -11,7 +10,6 @@ use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesReques
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
-use spandrel_raft::state::HolderKey;
 
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::{Erasure, Limit};
@@ -188,12 +186,8 @@ impl StoredTraces for Coordinator {
 
     fn last_lacking_hour(&self, shard: ShardId) -> Option<Bucket> {
         let state = self.state();
-        let key = |term| HolderKey { shard, term };
-        let lacking = state.holders.iter().rev().find(|(_, records)| {
-            let mut terms = records.range(key(Term(0))..=key(Term(u64::MAX)));
-            terms.any(|(_, holders)| !holders.contains(&self.parts.node))
-        });
-        lacking.map(|(bucket, _)| *bucket)
+        let mut lacking = state.lacking_hours(self.parts.node, shard, Bucket(0));
+        lacking.next_back()
     }
 
     fn moved_before(&self) -> Bucket {

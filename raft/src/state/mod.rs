@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 
 use crate::limits::{MAX_HOLDERS, MAX_INDEXED_KEYS, MAX_JOIN_TOKENS, MAX_NODES};
@@ -155,6 +155,21 @@ impl ClusterState {
     #[must_use]
     pub fn shard(&self, shard: ShardId) -> Option<&ShardRecord> {
         self.shard_map.get(usize::from(shard.0))
+    }
+
+    /// The hours from `first` on in which other nodes hold data of a shard that `node` lacks.
+    pub fn lacking_hours(
+        &self,
+        node: NodeId,
+        shard: ShardId,
+        first: Bucket,
+    ) -> impl DoubleEndedIterator<Item = Bucket> {
+        let key = move |term| HolderKey { shard, term };
+        let lacking = self.holders.range(first..).filter(move |(_, records)| {
+            let mut terms = records.range(key(Term(0))..=key(Term(u64::MAX)));
+            terms.any(|(_, holders)| !holders.contains(&node))
+        });
+        lacking.map(|(hour, _)| *hour)
     }
 
     /// Records of holders, over all buckets.

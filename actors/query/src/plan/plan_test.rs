@@ -247,8 +247,6 @@ fn lost_data_is_missing_only_until_it_has_expired_for_the_tenant() {
     assert_eq!(missing(11), []);
 }
 
-/// A primary that recalls the earlier spans of a dropped trace must query the nodes that were in sync at the time. A
-/// copy of the older data, even its own, has only kept traces.
 fn node_sets() -> impl Strategy<Value = Vec<u64>> {
     proptest::collection::btree_set(1u64..7, 1..4).prop_map(|set| set.into_iter().collect())
 }

@@ -4,9 +4,8 @@
 //! of hours from the trace's start has all spans, or else the holder of the last spans lacks an earlier hour and names the trace
 //! as divided.
 
-use spandrel_model::ids::{Bucket, NodeId, ShardId, Term};
+use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::HolderKey;
 
 /// A node that has answered for a shard.
 #[derive(Debug, Clone, Copy)]
@@ -29,14 +28,7 @@ pub(crate) fn trusted_holders(
     if let [only] = answering[..] {
         return vec![only.node];
     }
-    let first_lacking = |node: NodeId, from: Bucket| {
-        let key = |term| HolderKey { shard, term };
-        let lacking = state.holders.range(from..).find(|(_, records)| {
-            let mut terms = records.range(key(Term(0))..=key(Term(u64::MAX)));
-            terms.any(|(_, holders)| !holders.contains(&node))
-        });
-        lacking.map(|(hour, _)| *hour)
-    };
+    let first_lacking = |node, from| state.lacking_hours(node, shard, from).next();
     let rank = |holder: &AnsweringHolder| {
         let end = first_lacking(holder.node, start);
         (end.is_none(), end, !holder.is_damaged, holder.is_live)

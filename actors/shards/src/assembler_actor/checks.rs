@@ -61,11 +61,11 @@ impl AssemblerState {
     }
 
     /// Marks a trace that seems late as continued when its page must be written before a lookup has answered, and other nodes
-    /// have hours that this node lacks. The pager decides that for a trace without a summary, which stays unchecked.
+    /// may have hours that this node lacks. The pager decides that for a trace without a summary, which stays unchecked.
     pub(super) fn assume_earlier_parts<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
         let cluster = self.connections.cluster.get();
         let lacks_hours = LazyCell::new(|| {
-            cluster.is_some_and(|cluster| cluster.last_lacking_hour(self.shard).is_some())
+            cluster.is_none_or(|cluster| cluster.last_lacking_hour(self.shard).is_some())
         });
         let may_continue = self.shared.storage.may_continue();
         for kept in taken.filter(|kept| kept.is_unchecked) {

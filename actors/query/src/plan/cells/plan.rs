@@ -14,6 +14,8 @@ use super::Cells;
 use crate::plan::missing::missing_parts;
 use crate::plan::{Missing, NodeStatus, QueryScope, Rank};
 
+/// A whole replica holds the running hour and the one before it.
+const RECENT_HOURS: usize = 2;
 /// The reason of the missing parts of [`lacks`], which name the node.
 const LACK_REASON: &str = "these shards moved between nodes during these hours, and no node that answered has copied all \
     their spans yet: this node counted its own, and those that only others have are left out";
@@ -111,7 +113,11 @@ impl CellPlan {
         (cells, rank): (&[Cell<'_>], &dyn Fn(NodeId) -> Option<Rank>),
     ) -> Option<NodeId> {
         let record = scope.state.shard(shard)?;
-        let compared = if is_compact { cells.len() } else { 2 };
+        let compared = if is_compact {
+            cells.len()
+        } else {
+            RECENT_HOURS
+        };
         let order = |&node: &NodeId| {
             let newest = cells.iter().rev().take(compared);
             let held = newest.filter(|cell| cell.is_held_by(node)).count();

@@ -28,7 +28,7 @@ impl Store {
             };
             let journal = &self.shared.storage.journal;
             let next = journal.locate_from(shard, applied?.next());
-            if matches!(next, Ok(Some((next, _))) if next <= last) {
+            if next.map_or(true, |next| next.is_some_and(|(next, _)| next <= last)) {
                 if Instant::now() < until {
                     sleep(Duration::from_millis(CONFIRM_LOOK_MS)).await;
                     continue;

@@ -137,10 +137,11 @@ impl Store {
         }
         let mut has_spans = false;
         for _ in 0..CHECKED_RECORDS {
-            let Ok(Some(next)) = self.shared.storage.journal.locate_from(key.0, lsn.next()) else {
-                return;
+            lsn = match self.shared.storage.journal.locate_from(key.0, lsn.next()) {
+                Ok(Some((next, _))) => next,
+                Ok(None) => return,
+                Err(_) => break,
             };
-            lsn = next.0;
             if self
                 .visit_record(key, lsn, &mut |_, _| has_spans = true)
                 .is_err()
