@@ -202,18 +202,37 @@ impl Checkpoints {
             .store(0, Ordering::Relaxed);
     }
 
-    /// Reports that the shard starts anew in this term and receives the records after `from`. To be called before it
-    /// does.
-    pub fn reset(&self, shard: ShardId, from: Lsn, term: Term) {
-        let current = self.current(shard);
-        if self.gap(shard).is_none() && self.complete_after(shard) != Lsn(u64::MAX) {
-            self.inherited(shard, self.committed(shard));
+    /// Begins with a primary: discards the journal's records after `keep` up to `last`, unless they are known to be
+    /// committed. In a resync the shard then receives the records after `resync_after`, and has a gap before them.
+    ///
+    /// The gap opens only after the discard. An inheritance restores the discarded records that were committed after all,
+    /// and no later discard takes them again.
+    pub fn begin(
+        &self,
+        journal: &Journal,
+        shard: ShardId,
+        (keep, last): (Lsn, Lsn),
+        resync_after: Option<Lsn>,
+    ) -> Result<(), JournalError> {
+        let _one_at_a_time = self.written.lock();
+        let committed = self.committed(shard);
+        let earlier = Some(self.complete_after(shard)).filter(|lsn| *lsn != Lsn(u64::MAX));
+        // Committed records stay readable although the primary lacks them, because it joined later.
+        let certain = committed.max(earlier.unwrap_or_default());
+        journal.discard_after(shard, certain.max(keep), last)?;
+        if let Some(after) = resync_after {
+            if earlier.is_some() && self.gap(shard).is_none() {
+                self.inherited(shard, committed);
+            }
+            // An outdated beginning may end after its successor.
+            let after = after.max(earlier.unwrap_or_default());
+            let complete_after = &self.current(shard).complete_after;
+            complete_after.store(after.0, Ordering::Relaxed);
         }
-        current.complete_after.store(from.0, Ordering::Relaxed);
-        self.discard(shard, term);
+        Ok(())
     }
 
-    /// Reports the time of a [`Self::reset`].
+    /// Reports when the shard starts anew.
     pub fn set_reset_time(&self, shard: ShardId, now: UnixNanos) {
         let time = &self.current(shard).reset_time;
         time.store(now.0, Ordering::Relaxed);

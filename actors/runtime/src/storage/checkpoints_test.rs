@@ -20,6 +20,14 @@ fn journal(disk: &SimulatedDisk) -> Journal {
     opened.unwrap().0
 }
 
+/// Starts shard 0 anew in a term, without own records.
+fn resync(checkpoints: &Checkpoints, journal: &Journal, after: u64, term: u64) {
+    let (shard, records) = (ShardId(0), (Lsn(0), Lsn(0)));
+    checkpoints.discard(shard, Term(term));
+    let begun = checkpoints.begin(journal, shard, records, Some(Lsn(after)));
+    begun.unwrap();
+}
+
 fn needed(checkpoints: &Checkpoints) -> [Lsn; 2] {
     checkpoints.trim_with(|needed| [needed(ShardId(0)), needed(ShardId(1))])
 }
@@ -58,7 +66,7 @@ fn discarded_state_is_complete_once_in_sync_in_a_later_term() {
     let first = journal(&disk);
     let (checkpoints, shard) = (Checkpoints::read(&first, 1), ShardId(0));
     assert!(checkpoints.is_complete(shard));
-    checkpoints.reset(shard, Lsn(70), Term(3));
+    resync(&checkpoints, &first, 70, 3);
     checkpoints.write(&first).unwrap();
     drop(first);
 
@@ -87,12 +95,12 @@ fn a_resync_leaves_a_gap_after_the_last_committed_record() {
     let (checkpoints, shard) = (Checkpoints::read(&journal, 1), ShardId(0));
     let gap = |of: &Checkpoints| of.gap(shard).map(|gap| (gap.first.0, gap.last.0));
     checkpoints.commit(shard, Lsn(10));
-    checkpoints.reset(shard, Lsn(30), Term(2));
+    resync(&checkpoints, &journal, 30, 2);
     assert_eq!(gap(&checkpoints), Some((11, 30)));
 
     // A second resync widens the gap, although later records were committed, and a restart keeps it.
     checkpoints.commit(shard, Lsn(40));
-    checkpoints.reset(shard, Lsn(50), Term(2));
+    resync(&checkpoints, &journal, 50, 2);
     checkpoints.write(&journal).unwrap();
     assert_eq!(gap(&Checkpoints::read(&journal, 1)), Some((11, 50)));
 
@@ -103,15 +111,42 @@ fn a_resync_leaves_a_gap_after_the_last_committed_record() {
 }
 
 #[test]
+fn every_discarded_record_of_a_resync_lies_in_its_gap() {
+    // given a killed primary that has heard of the commit of 10 of its 12 records
+    let journal = journal(&SimulatedDisk::new(1));
+    let (checkpoints, shard) = (Checkpoints::read(&journal, 1), ShardId(0));
+    checkpoints.commit(shard, Lsn(10));
+    let begin = |last, after| {
+        let begun = checkpoints.begin(&journal, shard, (Lsn(1), Lsn(last)), Some(Lsn(after)));
+        begun.unwrap();
+        let discarded = (0..60).filter(|lsn| journal.is_discarded(shard, Lsn(*lsn)));
+        let gap = checkpoints.gap(shard).unwrap();
+        (Vec::from_iter(discarded), gap.first.0..=gap.last.0)
+    };
+
+    // then nothing is inherited while its assembler is emptied
+    checkpoints.discard(shard, Term(2));
+    assert!(checkpoints.gap(shard).is_none());
+    assert_eq!(begin(12, 30), (vec![11, 12], 11..=30));
+
+    // and a second resync discards no record of the first gap, which is not inherited again
+    checkpoints.inherited(shard, Lsn(30));
+    assert_eq!(begin(32, 50), (vec![11, 12, 31, 32], 31..=50));
+
+    // and the first beginning changes nothing if it ends late
+    assert_eq!(begin(12, 30), (vec![11, 12, 31, 32], 31..=50));
+}
+
+#[test]
 fn terms_are_unbroken_from_the_first_one_in_sync_until_a_loss() {
-    let checkpoints = Checkpoints::read(&journal(&SimulatedDisk::new(1)), 1);
-    let shard = ShardId(0);
+    let journal = journal(&SimulatedDisk::new(1));
+    let (checkpoints, shard) = (Checkpoints::read(&journal, 1), ShardId(0));
     let in_sync = |term| {
         checkpoints.in_sync(shard, Term(term));
         checkpoints.unbroken_since(shard).map(|term| term.0)
     };
     assert_eq!([in_sync(2), in_sync(3)], [Some(2); 2]);
-    checkpoints.reset(shard, Lsn(9), Term(3));
+    resync(&checkpoints, &journal, 9, 3);
     assert_eq!([in_sync(3), in_sync(4)], [None, Some(4)]);
     checkpoints.note_lost_blocks(true);
     assert_eq!(in_sync(5), None);
@@ -150,7 +185,7 @@ fn a_checkpoint_of_an_older_version_is_complete_after_a_resync() {
         checkpoints.in_sync(shard, Term(term));
         assert!(!checkpoints.is_complete(shard), "term {term}");
     }
-    checkpoints.reset(shard, Lsn(20), Term(8));
+    resync(&checkpoints, &journal, 20, 8);
     checkpoints.in_sync(shard, Term(9));
     assert!(checkpoints.is_complete(shard));
 }

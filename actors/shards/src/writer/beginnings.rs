@@ -20,6 +20,8 @@ struct Preparation {
     last: Lsn,
     /// For a resync: the assembler starts over, and relies on the replayed records up to this one.
     reset: Option<Lsn>,
+    /// For a resync: the shard receives the records after this one.
+    resync_after: Option<Lsn>,
 }
 
 impl WriterState {
@@ -83,14 +85,9 @@ impl WriterState {
             let stores = Arc::clone(&shared);
             let prepared = shared.env.block(move || {
                 let (journal, checkpoints) = (&stores.storage.journal, &stores.storage.checkpoints);
-                for Preparation {
-                    shard, keep, last, ..
-                } in preparations
-                {
-                    // Committed records stay readable although the primary lacks them, because it joined later: it does not
-                    // hold the earlier terms of the shard.
-                    let committed = checkpoints.committed(shard).min(last);
-                    journal.discard_after(shard, committed.max(keep), last)?;
+                for one in preparations {
+                    let records = (one.keep, one.last);
+                    checkpoints.begin(journal, one.shard, records, one.resync_after)?;
                 }
                 // A restart must not read discarded records.
                 checkpoints.write(journal)
@@ -135,8 +132,8 @@ impl WriterState {
         follower.discard_after(keep);
         let settled = keep.min(begin.settled);
         if begin.fill {
-            let (checkpoints, from) = (&shared.storage.checkpoints, keep.max(begin.settled));
-            checkpoints.reset(begin.shard, from, begin.term);
+            let checkpoints = &shared.storage.checkpoints;
+            checkpoints.discard(begin.shard, begin.term);
             checkpoints.set_reset_time(begin.shard, shared.env.now());
             let committed = follower.take_settled(settled).into_iter();
             let commits = committed.map(|(lsn, record)| record.into_commit(lsn));
@@ -148,6 +145,7 @@ impl WriterState {
             keep,
             last,
             reset: begin.fill.then_some(settled),
+            resync_after: begin.fill.then_some(keep.max(begin.settled)),
         })
     }
 
