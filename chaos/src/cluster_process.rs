@@ -14,8 +14,7 @@ use crate::node_process::{MachineOptions, NodeOptions, NodeProcess, Role};
 use crate::observe::wait_until;
 
 /// The policy of clusters under faults. Traces are decided during the run. Healthy traces are kept or dropped by their
-/// id, so that there are both kinds. Decisions wait longer than a fault delays spans: a span that is late for a dropped
-/// trace and reaches a replica that joined since is decided again, a known gap (docs/concepts/accuracy.md).
+/// id, so that there are both kinds. Decisions wait longer than a fault delays spans.
 pub const CLUSTER_POLICY: &str = "
 decision: {idle: 8s, max_age: 12s}
 policies:

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context;
 use spandrel_api::client::Client;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::TraceState;
 
 use crate::cluster_process::ClusterProcess;
 use crate::history::History;
@@ -113,25 +112,11 @@ async fn examine_each(
             None => first = Some(answers),
             Some(first) => ensure_none(
                 format_args!("{node} against the first one"),
-                &judge_agreement(&comparable(first), &comparable(&answers)),
+                &judge_agreement(first, &answers),
             )?,
         }
     }
     first.context("no node was to be asked")
-}
-
-/// The responses without spans of dropped traces. Which of these spans a fetch returns after shards have moved is not
-/// promised (docs/concepts/accuracy.md).
-fn comparable(answers: &Answers) -> Answers {
-    let mut answers = answers.clone();
-    for answer in answers.values_mut() {
-        if let Fetched::Found { state, spans, .. } = answer
-            && *state == TraceState::Dropped
-        {
-            spans.clear();
-        }
-    }
-    answers
 }
 
 async fn judged(
@@ -181,33 +166,17 @@ async fn judged(
     Ok(answers)
 }
 
-/// As [`judge_traces`], without violations of what is not promised. Spans of dropped traces may be missing, because
-/// they are not copied when shards move (docs/concepts/accuracy.md). A response with all spans may claim to be incomplete; if
-/// `receipts` demands complete responses, only for dropped traces: when a repeated span of such a trace arrives after a
-/// replica joined, the replica reports the records before it as missing.
+/// As [`judge_traces`], but an answer with all spans may claim to be incomplete unless `receipts` demands complete answers.
 fn judged_traces(
     history: &History,
     answers: &Answers,
     stage: Stage,
     receipts: Receipts,
 ) -> Vec<Violation> {
-    let is_dropped = |trace: TraceId| {
-        let dropped = TraceState::Dropped;
-        matches!(answers.get(&trace), Some(Fetched::Found { state, .. }) if *state == dropped)
-    };
     let mut violations = judge_traces(history, answers, stage);
-    let before = violations.len();
-    violations.retain(|violation| match violation {
-        Violation::Incomplete { trace } => receipts == Receipts::Complete && !is_dropped(*trace),
-        Violation::SpanLost { trace, .. } => !is_dropped(*trace),
-        _ => true,
+    violations.retain(|violation| {
+        receipts == Receipts::Complete || !matches!(violation, Violation::Incomplete { .. })
     });
-    if before > violations.len() {
-        let count = before - violations.len();
-        eprintln!(
-            "{count} times a dropped trace lacks a span, or an answer with all spans says that it is not whole"
-        );
-    }
     violations
 }
 
@@ -247,33 +216,5 @@ impl Display for Broken {
             write!(f, "\n{violation}")?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use spandrel_model::ids::SpanId;
-
-    use super::*;
-
-    #[test]
-    fn nodes_may_differ_only_in_the_spans_of_dropped_traces() {
-        let trace = TraceId([7; 16]);
-        let said = |state, spans: &[u8]| {
-            let spans = spans.iter().map(|number| SpanId([*number; 8]));
-            let found = Fetched::Found {
-                state,
-                complete: true,
-                spans: spans.collect(),
-            };
-            Answers::from([(trace, found)])
-        };
-        let differ = |first: &Answers, second: &Answers| {
-            !judge_agreement(&comparable(first), &comparable(second)).is_empty()
-        };
-        let (dropped, kept) = (TraceState::Dropped, TraceState::Kept);
-        assert!(!differ(&said(dropped, &[1]), &said(dropped, &[])));
-        assert!(differ(&said(kept, &[1]), &said(kept, &[])));
-        assert!(differ(&said(dropped, &[1]), &said(kept, &[1])));
     }
 }

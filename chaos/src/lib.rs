@@ -16,8 +16,6 @@
 //! - Faults that the operating system does not produce on demand: torn writes and lost syncs are left to the
 //!   simulation.
 //! - Two nodes at fault at once.
-//! - Spans that arrive for a trace which was dropped before a replica joined, and which spans of a dropped trace a
-//!   fetch still returns.
 //! - Shares of successful exports and the time for which exports are refused: both are printed, not judged.
 
 pub mod attempts;

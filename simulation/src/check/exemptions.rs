@@ -24,8 +24,6 @@ pub(crate) struct Exemptions {
     pub(crate) rotted: BTreeSet<NodeId>,
     /// Some data is only on nodes that are gone or have damaged pages.
     may_be_rotten: bool,
-    /// A node was removed or is gone for good, and its dropped traces with it.
-    pub(crate) has_lost_node: bool,
     /// Clocks of nodes have differed: the times of two decisions do not show which is the later one.
     pub(crate) clocks_differ: bool,
     /// A node has run with little memory: it may have decided traces early, and counted spans without their names.
@@ -36,7 +34,6 @@ impl Exemptions {
     /// Exempts data that was only on nodes that are gone for good.
     pub(crate) fn exempt_lost_data(&mut self, state: &ClusterState, gone: &BTreeSet<NodeId>) {
         self.router = state.router();
-        self.has_lost_node = !gone.is_empty() || state.next_node > state.nodes.len() as u64 + 1;
         let records = state
             .holders
             .iter()

@@ -285,8 +285,6 @@ async fn check_once(
         all: is_whole,
         window_nanos: window,
         retained_until: retained_until(&world.plan, &before),
-        may_forget_drops: world.scene == Scene::Cluster
-            && (phase == Phase::Running || world.exemptions().has_lost_node),
     };
     p1_durable::nothing_else(&after, &observed)
         .map_err(|problem| violation("P1", explain(problem)))?;

@@ -10,7 +10,7 @@ use spandrel_model::search::TraceState;
 use spandrel_model::verdict::Verdict;
 
 use super::Observation;
-use crate::model::{SeenDecision, TraceRecord};
+use crate::model::TraceRecord;
 
 /// How long spans must be returned.
 #[derive(Debug, Clone, Copy)]
@@ -19,8 +19,6 @@ pub(crate) struct Needed {
     pub(crate) window_nanos: u64,
     /// Spans of a kept trace: until then.
     pub(crate) retained_until: UnixNanos,
-    /// Whether faults strike or a node is gone. Replicas that join do not get the spans of dropped traces (docs/concepts/accuracy.md).
-    pub(crate) may_forget_drops: bool,
     /// False when no span is required: the answer says that it is incomplete, or no node holds the data any more.
     pub(crate) all: bool,
 }
@@ -62,10 +60,6 @@ pub(crate) fn nothing_lost(
     let returned = observed.spans.iter().map(|span| span.fingerprint);
     let returned: BTreeSet<_> = returned.collect();
     if observed.at >= needed.retained_until || !needed.all {
-        return Ok(());
-    }
-    let drop = |decision: &SeenDecision| decision.verdict == Verdict::Drop;
-    if needed.may_forget_drops && observed.decision.as_ref().is_some_and(drop) {
         return Ok(());
     }
     let Some(since) = required_since(before, observed, needed.window_nanos) else {
@@ -114,7 +108,7 @@ fn required_since(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ReturnedSpan, SpanRecord};
+    use crate::model::{ReturnedSpan, SeenDecision, SpanRecord};
 
     const SECOND: u64 = UnixNanos::PER_SECOND;
 
@@ -170,7 +164,6 @@ mod tests {
         let needed = Needed {
             window_nanos: 60 * SECOND,
             retained_until: UnixNanos(2_000 * SECOND),
-            may_forget_drops: false,
             all: true,
         };
         nothing_else(trace, observed).and_then(|()| nothing_lost(trace, observed, needed))

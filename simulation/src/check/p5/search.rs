@@ -41,9 +41,6 @@ const SEARCHED_NOTES: usize = 4;
 /// Seconds after the last fault within which a node has its catalogue: it tries at least once a minute.
 const CATALOGUE_SECONDS: u32 = 70;
 
-/// Words of the reason that a node gives if dropped traces may have left with a removed node.
-const DROPS_ARE_NOT_COPIED: &str = "dropped traces are not copied";
-
 type Question = (Wanted, SearchOrder);
 
 /// Checks the series, searches, surveys and lists of each tenant.
@@ -173,8 +170,6 @@ struct Found {
     traces: Vec<FoundTrace>,
     /// The missing parts that may hide kept traces.
     missing: Vec<MissingPart>,
-    /// Those that hide only the dropped traces of a removed node.
-    uncopied: Vec<MissingPart>,
     /// Drops from before this time have expired.
     dropped_since: UnixNanos,
 }
@@ -293,12 +288,8 @@ async fn search(
             Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
         };
         for part in answer.receipt.missing {
-            let is_uncopied =
-                part.reason.contains(DROPS_ARE_NOT_COPIED) && world.exemptions().has_lost_node;
             if request.include_dropped && part.reason == DROPS_HAVE_EXPIRED {
                 found.dropped_since = found.dropped_since.max(part.to);
-            } else if request.include_dropped && is_uncopied {
-                found.uncopied.push(part);
             } else if has_gaps {
                 found.missing.push(part);
             } else {
@@ -347,9 +338,7 @@ fn compare(
         let is_reached = spare(&found.missing, shard);
         let may_be_gone = known.state == TraceState::Dropped
             && matches!(wanted, Wanted::WithDropped)
-            && (!is_reached
-                || !spare(&found.uncopied, shard)
-                || known.arrived_from < found.dropped_since);
+            && (!is_reached || known.arrived_from < found.dropped_since);
         let may_be_part = world.store.has_faults() && !is_reached;
         let is_undecidable =
             may_be_part && known.state == TraceState::Kept && wanted.needs_whole_trace();
