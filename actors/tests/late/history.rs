@@ -124,6 +124,31 @@ async fn a_replica_that_returns_knows_the_newest_verdicts() {
     }
 }
 
+/// The inherited spans fill a fragment, and lie between two records of the first node's own journal.
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_returns_writes_a_large_trace_whole() {
+    let (cluster, tenant) = (single_copies(), TenantId::default());
+    let (nodes, moved) = grow(&cluster, first(&cluster, false).await).await;
+    let (trace, note) = (moved[0], &*"x".repeat(450_000).leak());
+    for id in 3..15 {
+        let large = Sent {
+            note,
+            ..span(trace, id, 1)
+        };
+        send(&nodes[1], &[large]).await;
+    }
+    pass(30).await;
+    for leaving in &nodes[1..] {
+        leaving.node.admin().leave_node(true).await.unwrap();
+        pass(30).await;
+    }
+    send(&nodes[0], &jobs(true)).await;
+    pass(30).await;
+    nodes[0].flush().await;
+    assert_eq!(nodes[0].spans_alone(&tenant, trace).await.len(), 14);
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_new_primary_has_the_recent_hours_and_leaves_older_ones_to_their_holder() {
     for (hours_later, has_copy) in [(0, true), (1, true), (2, false)] {

@@ -190,6 +190,9 @@ pub(super) fn gather(
 }
 
 /// The wanted records of each frame in their order, and the records that the journal lacks.
+///
+/// Inherited frames come first, but may have later records than the node's own frames. A trace is cut where its frames
+/// go back: otherwise a later record could fill each fragment before the first record is read, for ever.
 fn locate(
     shared: &Shared,
     traces: &mut [TraceWithSpans],
@@ -206,10 +209,19 @@ fn locate(
     }
     wanted.sort_unstable();
     let (mut frames, mut gone) = (BTreeMap::<_, WantedRecords>::new(), BTreeSet::new());
+    let mut last_frames = vec![FrameId::OLDEST; traces.len()];
     for same in wanted.chunk_by(|(record, _), (next, _)| record == next) {
         let ((shard, lsn), _) = same[0];
         match shared.storage.journal.locate(shard, lsn) {
-            Ok(Some(frame)) => frames.entry(frame).or_default().extend(same),
+            Ok(Some(frame)) => {
+                for &(_, index) in same {
+                    let goes_back = frame < std::mem::replace(&mut last_frames[index], frame);
+                    if goes_back && traces[index].wants(lsn) {
+                        traces[index].cut_before(lsn);
+                    }
+                }
+                frames.entry(frame).or_default().extend(same);
+            }
             Ok(None) => gone.extend([(shard, lsn)]),
             Err(error) => fail(traces, same, error.into()),
         }
