@@ -10,15 +10,17 @@ use spandrel_simulation::{ColdEvent, FaultKind, Fired};
 /// Runs of a single node, in every build.
 const SEEDS: [u64; 15] = [1, 2, 3, 4, 5, 6, 7, 8, 11, 20, 31, 32, 33, 34, 107];
 /// Runs of clusters. They are a cheap set in which each kind of fault strikes that does in those of `old_seeds.txt`.
-const CLUSTER_SEEDS: [u64; 14] = [5, 8, 10, 26, 29, 54, 90, 116, 118, 238, 354, 456, 485, 2028];
+const CLUSTER_SEEDS: [u64; 17] = [
+    1, 5, 8, 9, 10, 19, 26, 29, 44, 54, 90, 118, 238, 354, 456, 485, 2028,
+];
 /// The run of a cluster that is repeated.
-const REPEATED_CLUSTER: u64 = 116;
+const REPEATED_CLUSTER: u64 = 44;
 /// Runs of clusters with an outage: 382 loses the zone that was there first, and 11 stops node after node.
 const OUTAGE_SEEDS: [u64; 2] = [382, 11];
 /// Runs of a single node with its large plan.
 const LARGE_SEEDS: [u64; 4] = [6, 15, 26, 102];
 /// Runs of a single node with the cold tier. The first runs twice.
-const COLD_SEEDS: [u64; 5] = [3, 3, 6, 21, 30];
+const COLD_SEEDS: [u64; 6] = [3, 3, 6, 21, 30, 102];
 /// Runs of three nodes with the cold tier:
 /// - 13: the checker took the credit of a slow request to the store for leaked.
 /// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so; a follower that
