@@ -244,9 +244,11 @@ async fn the_errors_of_a_server_are_short_and_clear() {
         short.get_range("a", 5..9).await,
         Err(StoreError::WrongBytes("a".into()))
     );
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr();
+    // It never listens, and keeps its port from the servers below.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let absent = s3(
-        &format!("s3://b?endpoint=http://{}", closed.unwrap()),
+        &format!("s3://b?endpoint=http://{}", closed.local_addr().unwrap()),
         "key",
     );
     let stores = [
