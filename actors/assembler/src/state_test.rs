@@ -273,6 +273,19 @@ fn a_late_keep_is_stored_in_this_hour_or_the_one_before() {
     }
 }
 
+/// The same holds for a trace that was open during a long outage.
+#[test]
+fn a_trace_that_waited_for_hours_is_stored_in_this_hour_or_the_one_before() {
+    for (hours, moved) in [(0, 0), (1, 0), (5, 4)] {
+        let (mut shard, hour) = (TestShard::new(ERRORS_ONLY), 3_600 * UnixNanos::PER_SECOND);
+        let first = shard.now.0 / hour;
+        shard.send(1, &[span(1, 0)]);
+        shard.now = shard.now.plus(hours * hour);
+        shard.send(1, &[error_span(2, 1)]);
+        assert_eq!(u64::from(shard.commit()[0].bucket.0), first + moved);
+    }
+}
+
 #[test]
 fn every_verdict_can_be_recomputed_from_its_record() {
     let mut shard = TestShard::new(DEFAULT_POLICY);

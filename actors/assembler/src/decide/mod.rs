@@ -99,11 +99,11 @@ impl ShardState {
             references.sort_unstable();
             references.dedup();
             bucket = earlier.bucket;
-            if decision.verdict == Verdict::Keep {
-                // A term has recorded holders only from the bucket before its beginning on.
-                let nanos = self.options.bucket_nanos;
-                bucket = bucket.max(Bucket::containing(step.now.minus(nanos), nanos));
-            }
+        }
+        if decision.verdict == Verdict::Keep {
+            // A term has recorded holders only from the bucket before its beginning on.
+            let nanos = self.options.bucket_nanos;
+            bucket = bucket.max(Bucket::containing(step.now.minus(nanos), nanos));
         }
         VerdictRecord {
             tenant: facts.tenant.clone(),
