@@ -62,14 +62,20 @@ impl Checkpoint {
             let bytes = data.get(at..at + 8)?;
             bytes.try_into().ok().map(u64::from_be_bytes)
         };
-        Self {
+        let mut read = Self {
             mark,
             committed: Lsn(number(0).unwrap_or_default()),
             complete_after: Lsn(number(8).unwrap_or(u64::MAX)),
             discarded: Term(number(16).unwrap_or(u64::MAX)),
             complete_until: Lsn(number(24).unwrap_or_default()),
             unbroken_since: Term(number(32).unwrap_or_default()),
+        };
+        // In an older file, the uncommitted records from before a resync that has just begun may still await their discard.
+        let has_just_begun = read.discarded != Term(0) && read.committed < read.complete_after;
+        if data.len() < size_of::<Data>() && has_just_begun {
+            read.complete_after = Lsn(u64::MAX);
         }
+        read
     }
 
     fn data(&self) -> Data {

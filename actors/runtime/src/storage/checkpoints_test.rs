@@ -191,6 +191,26 @@ fn a_checkpoint_of_an_older_version_is_complete_after_a_resync() {
 }
 
 #[test]
+fn a_resync_that_release_0_3_has_just_begun_discards_its_uncommitted_records() {
+    // given a checkpoint with 10 committed records, of a resync after record 30 in term 2
+    let (journal, shard) = (journal(&SimulatedDisk::new(1)), ShardId(0));
+    let data = [10u64, 30, 2].map(u64::to_be_bytes).concat();
+    let written = journal.write_checkpoints(&[(shard, Lsn(5), &data)]);
+    written.unwrap();
+
+    // when the node begins again, with 12 records in its journal
+    let checkpoints = Checkpoints::read(&journal, 1);
+    let begun = checkpoints.begin(&journal, shard, (Lsn(1), Lsn(12)), Some(Lsn(40)));
+    begun.unwrap();
+
+    // then
+    let discarded = (0..60).filter(|lsn| journal.is_discarded(shard, Lsn(*lsn)));
+    assert_eq!(Vec::from_iter(discarded), [11, 12]);
+    let gap = checkpoints.gap(shard).unwrap();
+    assert_eq!((gap.first, gap.last), (Lsn(1), Lsn(40)));
+}
+
+#[test]
 fn no_shard_is_complete_after_lost_records() {
     let disk = SimulatedDisk::new(1);
     let (checkpoints, shard) = (Checkpoints::read(&journal(&disk), 1), ShardId(0));
