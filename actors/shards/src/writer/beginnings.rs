@@ -18,10 +18,16 @@ struct Preparation {
     /// Records behind this one are discarded, up to `last`.
     keep: Lsn,
     last: Lsn,
-    /// For a resync: the assembler starts over, and relies on the replayed records up to this one.
-    reset: Option<Lsn>,
-    /// For a resync: the shard receives the records after this one.
-    resync_after: Option<Lsn>,
+    resync: Option<Resync>,
+}
+
+/// Where a shard starts over.
+#[derive(Clone, Copy)]
+struct Resync {
+    /// The emptied assembler relies on the replayed records up to this one.
+    settled: Lsn,
+    /// The shard receives the records after this one.
+    after: Lsn,
 }
 
 impl WriterState {
@@ -68,7 +74,7 @@ impl WriterState {
         let preparations: Vec<Preparation> = preparations.collect();
         let resets = preparations.iter().filter_map(|one| {
             let assembler = self.shards.get(one.shard)?.assembler();
-            Some((assembler.clone(), one.reset?))
+            Some((assembler.clone(), one.resync?.settled))
         });
         let resets: Vec<_> = resets.collect();
         let (shared, writer) = (Arc::clone(&self.shared), myself.clone());
@@ -86,8 +92,8 @@ impl WriterState {
             let prepared = shared.env.block(move || {
                 let (journal, checkpoints) = (&stores.storage.journal, &stores.storage.checkpoints);
                 for one in preparations {
-                    let records = (one.keep, one.last);
-                    checkpoints.begin(journal, one.shard, records, one.resync_after)?;
+                    let resync_after = one.resync.map(|resync| resync.after);
+                    checkpoints.begin(journal, one.shard, (one.keep, one.last), resync_after)?;
                 }
                 // A restart must not read discarded records.
                 checkpoints.write(journal)
@@ -144,8 +150,10 @@ impl WriterState {
             shard: begin.shard,
             keep,
             last,
-            reset: begin.fill.then_some(settled),
-            resync_after: begin.fill.then_some(keep.max(begin.settled)),
+            resync: begin.fill.then_some(Resync {
+                settled,
+                after: keep.max(begin.settled),
+            }),
         })
     }
 
