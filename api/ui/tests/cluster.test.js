@@ -27,6 +27,23 @@ test("lost pieces and a zone that must not fail are named", () =>
     await page.unrouteAll({ behavior: "wait" });
   }));
 
+test("a leaving node is to be stopped only when its older data is copied", () =>
+  stage.withPage(async (page) => {
+    let neededCopies = 239;
+    await page.route("**/v1/cluster", async (route) => {
+      const cluster = await (await fetch(route.request().url())).json();
+      const replicas = { primaryShards: 0, inSyncShards: 0, fillingShards: 0 };
+      Object.assign(cluster.nodes[2], { state: "draining", neededCopies, ...replicas });
+      await route.fulfill({ json: cluster });
+    });
+    await page.goto(`/cluster`);
+    await page.getByText("Keep it running.").waitFor();
+    assert.equal(await page.getByText("spandrel node remove").count(), 0);
+    neededCopies = 0;
+    await page.getByText("spandrel node remove 3").waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+  }));
+
 test("the sentence changes when one of three nodes is killed", (t) =>
   stage.withPage(async (page) => {
     await page.goto(`/cluster`);

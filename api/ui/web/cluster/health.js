@@ -16,6 +16,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
  * @property {number} primaryShards
  * @property {number} inSyncShards
  * @property {number} fillingShards
+ * @property {number} neededCopies
  * @property {number} [lostBlocks]
  * @property {number} [damagedBlocks]
  */
@@ -149,8 +150,13 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication, diskShort
       found.push({ text, advice, isBad: true });
     } else if (node.state === "draining") {
       const text = `Node ${node.node} is leaving.`;
-      const advice = "It hands over its replicas. Once it has none, stop it and take it out:";
-      found.push({ text, advice, command: `spandrel node remove ${node.node}`, isBad: false });
+      if (node.inSyncShards + node.fillingShards + node.neededCopies > 0) {
+        const advice = "It hands over its replicas and its older data. Keep it running.";
+        found.push({ text, advice, isBad: false });
+      } else {
+        const advice = "It has handed over everything. Stop it and take it out:";
+        found.push({ text, advice, command: `spandrel node remove ${node.node}`, isBad: false });
+      }
     }
   }
   if (!nodes.some(isDown) && lacking.length > 0) {
