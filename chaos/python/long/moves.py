@@ -163,7 +163,8 @@ def three_joins(cluster: Cluster) -> list[str]:
                 began = time.monotonic()
                 cluster.join()
                 print(f"a join takes {time.monotonic() - began:.1f} s")
-            time.sleep(MARGIN_SECONDS)
+            used, elapsed = spend(cluster, lambda: time.sleep(MARGIN_SECONDS))
+            print(f"afterwards the nodes use {used / elapsed:.1f} cores")
     finally:
         waits = traffic.waits_seconds()
         print(f"{len(waits)} exports wait {statistics.median(waits):.3f} s in the median, and at most {max(waits):.2f} s")
