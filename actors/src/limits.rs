@@ -27,8 +27,8 @@ pub const DISK_RESERVE_PERCENT: u64 = 5;
 /// [`DOWN_AFTER_MS`](spandrel_cluster::limits::DOWN_AFTER_MS), so that a disconnected node notices before the others
 /// continue without it.
 pub const CONTACT_MS: u64 = 300;
-/// Longest wait of a query for this confirmation in milliseconds. After that the query uses the old map, and its result
-/// says so.
+/// Longest wait for this confirmation in milliseconds, unless a query adds some of its own time. After that the query uses
+/// the old map, and its result says so.
 pub const CONTACT_WAIT_MS: u64 = 500;
 /// Milliseconds between two checks of the cluster by the controller: about a quarter of the silence that it must
 /// detect.

@@ -2,6 +2,7 @@
 //! node, above all the old leader, would otherwise trust outdated data.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use spandrel_raft::Settings;
@@ -17,6 +18,8 @@ pub(crate) struct Contact {
     /// Start of the newest read that a majority confirmed. Locked while a read is under way, so that concurrent callers
     /// share it.
     confirmed: Arc<Mutex<Option<Instant>>>,
+    /// The last check has failed, so the node is probably cut off, and a longer wait would not help.
+    has_failed: Arc<AtomicBool>,
 }
 
 impl Contact {
@@ -24,25 +27,35 @@ impl Contact {
         Self {
             settings,
             confirmed: Arc::default(),
+            has_failed: Arc::default(),
         }
     }
 
-    /// True if this node knows everything that was in force [`CONTACT_MS`] ago: no node is marked down in less time.
-    /// Takes at most [`CONTACT_WAIT_MS`].
+    /// True if this node knows everything that was in force [`CONTACT_MS`] before the call: no node is marked down in less
+    /// time. Takes at most [`CONTACT_WAIT_MS`].
     pub(crate) async fn is_fresh(&self) -> bool {
+        self.becomes_fresh(Duration::ZERO).await
+    }
+
+    /// As [`Self::is_fresh`], but may take `patience` longer, in which a change of the leader can end.
+    pub(crate) async fn becomes_fresh(&self, patience: Duration) -> bool {
         if self.settings.state().nodes.len() < 2 {
             return true;
         }
-        let wait = Duration::from_millis(CONTACT_WAIT_MS);
-        tokio::time::timeout(wait, self.confirm())
-            .await
-            .unwrap_or(false)
+        let mut wait = Duration::from_millis(CONTACT_WAIT_MS);
+        if !self.has_failed.load(Ordering::Relaxed) {
+            wait += patience;
+        }
+        let confirmed = tokio::time::timeout(wait, self.confirm()).await;
+        let is_fresh = confirmed.unwrap_or(false);
+        self.has_failed.store(!is_fresh, Ordering::Relaxed);
+        is_fresh
     }
 
     async fn confirm(&self) -> bool {
+        let (called, limit) = (Instant::now(), Duration::from_millis(CONTACT_MS));
         let mut confirmed = self.confirmed.lock().await;
-        let limit = Duration::from_millis(CONTACT_MS);
-        if confirmed.is_some_and(|at| at.elapsed() <= limit) {
+        if confirmed.is_some_and(|at| called <= at + limit) {
             return true;
         }
         let began = Instant::now();

@@ -245,9 +245,9 @@ impl Node {
             link,
             cluster: self.member.settings.watch(),
             node: self.shared.node,
-            contact: Arc::new(move || {
+            contact: Arc::new(move |patience| {
                 let contact = contact.clone();
-                async move { contact.is_fresh().await }.boxed()
+                async move { contact.becomes_fresh(patience).await }.boxed()
             }),
         })
     }

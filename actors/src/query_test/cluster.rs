@@ -274,7 +274,7 @@ impl TestCluster {
             })),
             cluster,
             node: NodeId(node),
-            contact: Arc::new(move || {
+            contact: Arc::new(move |_| {
                 let has_contact = has_contact.load(std::sync::atomic::Ordering::Relaxed);
                 Box::pin(std::future::ready(has_contact))
             }),

@@ -3,6 +3,7 @@
 mod clock_leap;
 mod directory;
 pub(crate) mod hung_disk;
+mod leader_change;
 mod lost_blocks;
 mod new_addresses;
 mod outages;

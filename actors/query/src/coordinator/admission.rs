@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::Coordinator;
 use super::peer::answer_ms;
 use crate::coverage::{Times, missing_part};
-use crate::limits::QUERY_QUEUE_MS;
+use crate::limits::{NEW_LEADER_WAIT_MS, QUERY_QUEUE_MS};
 
 /// The way in which a query waits for its turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,16 +72,18 @@ impl Coordinator {
         } else {
             turns.push(self.turn(tenant, QUERY_QUEUE_MS).await?);
         }
+        let began = Instant::now();
         let stale_map = match weight {
             // Opening the archives does this for the others.
             Weight::Mirrored => {
                 self.local().await_first_look().await;
                 None
             }
-            Weight::Light | Weight::Scan => self.stale_map(range).await,
+            Weight::Light | Weight::Scan => self.stale_map(range, timeout_ms).await,
         };
         if weight != Weight::Scan {
-            deadline = Instant::now() + timeout;
+            // The API allows for the usual waits, but not for that for a new leader.
+            deadline = Instant::now() + timeout - began.elapsed().min(patience(timeout_ms));
         }
         Ok(Admitted {
             coordinator: self,
@@ -133,12 +135,18 @@ impl Coordinator {
 
     /// The missing part for a node without contact to a majority: its list of holders may be outdated. This comes before the
     /// plan, because it may update the shard map.
-    pub(crate) async fn stale_map(&self, range: Times) -> Option<MissingPart> {
+    pub(crate) async fn stale_map(&self, range: Times, timeout_ms: u64) -> Option<MissingPart> {
         let reason = "the node asked has no contact to the majority of the cluster: \
                       newer data may be held by nodes that it does not know of";
-        let is_fresh = self.parts.link.is_none() || (self.parts.contact)().await;
+        let is_fresh =
+            self.parts.link.is_none() || (self.parts.contact)(patience(timeout_ms)).await;
         (!is_fresh).then(|| missing_part(self.parts.node, range, reason))
     }
+}
+
+/// The part of its time that a query can spare to wait for a new Raft leader.
+fn patience(timeout_ms: u64) -> Duration {
+    Duration::from_millis(NEW_LEADER_WAIT_MS.min(timeout_ms / 5))
 }
 
 impl Admitted<'_> {

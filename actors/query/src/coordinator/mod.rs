@@ -48,8 +48,9 @@ pub struct CoordinatorParts {
     pub link: Option<Arc<dyn Link>>,
     pub cluster: watch::Receiver<Arc<ClusterState>>,
     pub node: NodeId,
-    /// Whether a majority of the Raft group confirms that this node's shard map is current. If not, responses say so.
-    pub contact: Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
+    /// Whether a majority of the Raft group confirms that this node's shard map is current. If not, responses say so. The
+    /// argument is the time that the query can spare to wait for a new leader.
+    pub contact: Arc<dyn Fn(Duration) -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
 /// Answers queries from the data of the whole cluster. Cheap to clone.

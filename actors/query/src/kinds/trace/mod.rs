@@ -32,6 +32,7 @@ use crate::coordinator::{
     lookup_deadline,
 };
 use crate::coverage::{ALL_TIMES, Part, Times};
+use crate::limits::LOOKUP_TIMEOUT_MS;
 use crate::message::encode_part;
 use crate::store::{FoundPart, Reading, Store, TracePart};
 
@@ -135,7 +136,8 @@ impl Coordinator {
                 reads: ColdReads::default(),
             });
         }
-        let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
+        let deadline = lookup_deadline();
+        let stale_map = self.stale_map(ALL_TIMES, LOOKUP_TIMEOUT_MS).await;
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let (mut holders, mut answers) = (
             Holders::new(self, Some(shard), ALL_TIMES),
