@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
-use spandrel_model::verdict::CERTAIN;
+use spandrel_model::verdict::{CERTAIN, Trigger, UNCHECKED_POLICY};
 
 use super::continued::Check;
 use super::entry::{Entry, Phase};
@@ -35,6 +35,8 @@ pub struct PartialTrace {
     pub start: UnixNanos,
     /// The bucket of the block that gets its next spans.
     pub bucket: Bucket,
+    /// The bucket of its first spans, if a late span has brought the dropped trace back and no block has any of them yet.
+    pub revived_in: Option<Bucket>,
 }
 
 impl ShardState {
@@ -60,6 +62,7 @@ impl ShardState {
             trace_id: entry.trace_id,
             start: entry.earliest(),
             bucket: bucket_and_probability(entry).0,
+            revived_in: revived_in(entry),
         };
         entries.map(partial).collect()
     }
@@ -91,6 +94,16 @@ pub(crate) fn bucket_and_probability(entry: &Entry) -> (Bucket, u64) {
         Phase::Kept(kept) => (entry.next_part(kept).hour, kept.record.probability),
         _ => (entry.bucket, CERTAIN),
     }
+}
+
+fn revived_in(entry: &Entry) -> Option<Bucket> {
+    let Phase::Kept(kept) = &entry.phase else {
+        return None;
+    };
+    let may_have_blocks = kept.stored
+        || kept.record.policy == UNCHECKED_POLICY
+        || matches!(entry.check, Check::Found | Check::Failed);
+    (kept.record.trigger == Trigger::LateSpan && !may_have_blocks).then_some(kept.record.bucket)
 }
 
 fn live_trace(entry: &Entry) -> LiveTrace {

@@ -96,11 +96,14 @@ async fn a_late_keep_after_a_move_is_not_divided() {
     nodes[0]
         .send(&TenantId::default(), &renumbered(jobs(true)))
         .await;
+
+    // Before its page, a count that met such a trace had to begin again, and gave up while more arrived.
+    pass(1).await;
+    assert_no_fetch(&cluster, &nodes, 2).await;
     pass(15).await;
     for node in &nodes {
         node.flush().await;
     }
-
     assert_no_fetch(&cluster, &nodes, 2).await;
     stop_all(nodes.map(|one| one.node)).await;
 }

@@ -120,6 +120,8 @@ struct Naming {
 struct Suspect {
     key: TraceKey,
     start: UnixNanos,
+    /// The hour in which it began on this node, if it has no fragment yet that would tell.
+    first: Option<Bucket>,
     last: Bucket,
 }
 
@@ -236,9 +238,10 @@ impl Naming {
         let keys = Vec::from_iter(suspects.iter().map(|suspect| suspect.key));
         let fragments = self.store.fragments_of_all(&keys, None);
         for (suspect, fragments) in suspects.iter().zip(fragments.map_err(Gap::damaged)?) {
-            let Suspect { key, start, last } = *suspect;
+            let (key, start, last) = (suspect.key, suspect.start, suspect.last);
             let start_hour = Bucket::containing(start, self.store.port.bucket_nanos());
-            let first_hour = fragments.iter().map(|fragment| fragment.bucket).min();
+            let hours = fragments.iter().map(|fragment| fragment.bucket);
+            let first_hour = hours.chain(suspect.first).min();
             if first_hour.is_none_or(|first| {
                 first > last || self.lacks_hour(key.0, first.min(start_hour), last)
             }) {
@@ -263,7 +266,12 @@ impl Naming {
                 let (key, start, last) = ((*shard, trace.trace_id), trace.start, Bucket(u32::MAX));
                 if self.store.counts(trace.bucket, *shard) {
                     let is_suspect = self.lacks(*shard, (start, start), last);
-                    suspects.extend(is_suspect.then_some(Suspect { key, start, last }));
+                    suspects.extend(is_suspect.then_some(Suspect {
+                        key,
+                        start,
+                        first: trace.revived_in,
+                        last,
+                    }));
                 } else if self.store.share.part.live.contains(*shard) {
                     self.add(trace.trace_id, start);
                 } else {
@@ -298,7 +306,12 @@ impl Naming {
                 self.add(trace.trace_id, start);
             } else if is_among_nodes {
                 let last = Bucket(bucket.0 - 1);
-                suspects.push(Suspect { key, start, last });
+                suspects.push(Suspect {
+                    key,
+                    start,
+                    first: None,
+                    last,
+                });
             }
             moved.extend(may_have_moved(&trace).then_some((key, start)));
         }
