@@ -70,9 +70,11 @@ impl Exporter {
     /// Renders all metrics. Those that `report_passing` sets are part of this answer only.
     pub(crate) fn render(&self, report_passing: impl FnOnce()) -> String {
         self.recorder.run_upkeep();
+        // The passing gauges give details of lasting gauges, and so must not be older than these.
+        let lasting = self.recorder.render();
         let passing = self.labels.builder().build_recorder();
         metrics::with_local_recorder(&passing, report_passing);
-        self.recorder.render() + passing.handle().render().as_str()
+        lasting + passing.handle().render().as_str()
     }
 
     /// Drains the histograms for as long as the process runs.
@@ -99,6 +101,22 @@ mod tests {
     fn a_quantile_of_delays_is_at_most_twice_the_true_one() {
         let mut long = DELAY_BUCKETS.windows(2).filter(|pair| pair[0] >= 1.0);
         assert!(long.all(|pair| pair[0] < pair[1] && pair[1] <= 2.0 * pair[0]));
+    }
+
+    #[test]
+    fn a_lasting_gauge_is_not_newer_than_the_passing_gauges() {
+        let labels = NodeLabels {
+            node: "a".to_owned(),
+            zone: "b".to_owned(),
+        };
+        let lasting = labels.builder().build_recorder();
+        let set = |value| metrics::with_local_recorder(&lasting, || gauge!("keys").set(value));
+        let recorder = lasting.handle();
+        set(1.0);
+
+        let text = Exporter { labels, recorder }.render(|| set(2.0));
+
+        assert!(text.contains(r#"keys{node="a",zone="b"} 1"#), "{text}");
     }
 
     #[tokio::test(start_paused = true)]
