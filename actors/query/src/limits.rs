@@ -88,8 +88,7 @@ pub const LATE_ANSWER_MS: u64 = 1_000;
 pub const ANSWER_MARGIN_MS: u64 = 200;
 /// Milliseconds that a query for names or for a trace by id may take. The API gives up at about the same time.
 pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
-/// Most milliseconds that a query waits for a new Raft leader to confirm the shard map. An election takes up to 1.9 s, and so
-/// may a handover on busy nodes.
+/// Most milliseconds that a query waits for a new Raft leader to confirm the shard map. An election takes up to 1.9 s.
 pub const NEW_LEADER_WAIT_MS: u64 = 2_000;
 /// Milliseconds in which the holders must say which of a batch of traces they have. Drops wait for it, with their memory.
 pub const EARLIER_PARTS_MS: u64 = 3_000;

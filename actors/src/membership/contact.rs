@@ -2,7 +2,6 @@
 //! node, above all the old leader, would otherwise trust outdated data.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use spandrel_raft::Settings;
@@ -18,8 +17,8 @@ pub(crate) struct Contact {
     /// Start of the newest read that a majority confirmed. Locked while a read is under way, so that concurrent callers
     /// share it.
     confirmed: Arc<Mutex<Option<Instant>>>,
-    /// The last check has failed, so the node is probably cut off, and a longer wait would not help.
-    has_failed: Arc<AtomicBool>,
+    /// Start of the first check that has failed since the last confirmation.
+    failing_since: Arc<parking_lot::Mutex<Option<Instant>>>,
 }
 
 impl Contact {
@@ -27,7 +26,7 @@ impl Contact {
         Self {
             settings,
             confirmed: Arc::default(),
-            has_failed: Arc::default(),
+            failing_since: Arc::default(),
         }
     }
 
@@ -37,18 +36,18 @@ impl Contact {
         self.becomes_fresh(Duration::ZERO).await
     }
 
-    /// As [`Self::is_fresh`], but may take `patience` longer, in which a change of the leader can end.
+    /// As [`Self::is_fresh`], but may take `patience` longer, in which a change of the leader can end. The patience runs
+    /// from the first failed check on, so a node that is cut off does not spend it again on each call.
     pub(crate) async fn becomes_fresh(&self, patience: Duration) -> bool {
         if self.settings.state().nodes.len() < 2 {
             return true;
         }
-        let mut wait = Duration::from_millis(CONTACT_WAIT_MS);
-        if !self.has_failed.load(Ordering::Relaxed) {
-            wait += patience;
-        }
-        let confirmed = tokio::time::timeout(wait, self.confirm()).await;
+        let called = Instant::now();
+        let since = self.failing_since.lock().unwrap_or(called);
+        let deadline = called.max(since + patience) + Duration::from_millis(CONTACT_WAIT_MS);
+        let confirmed = tokio::time::timeout_at(deadline, self.confirm()).await;
         let is_fresh = confirmed.unwrap_or(false);
-        self.has_failed.store(!is_fresh, Ordering::Relaxed);
+        *self.failing_since.lock() = (!is_fresh).then_some(since);
         is_fresh
     }
 

@@ -28,7 +28,11 @@ async fn a_query_waits_for_the_next_leader() {
     pass(10).await;
     cluster.network.cut_off(&address(1));
 
-    // then the others have contact to the majority
+    // when a short query cannot wait for the election
+    let (is_cut_off, _) = search(&nodes[1], 100).await;
+    assert!(is_cut_off);
+
+    // then a longer query still waits, and has contact to the majority
     let (is_cut_off, _) = search(&nodes[1], 10_000).await;
     assert!(!is_cut_off);
 
