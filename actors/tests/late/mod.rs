@@ -3,6 +3,7 @@
 mod counted;
 mod damaged;
 mod divided;
+mod fast_clock;
 mod history;
 mod hours;
 mod joined;

@@ -167,6 +167,8 @@ pub struct Sent {
     pub has_event: bool,
     /// Milliseconds from its start until now.
     pub before_ms: u64,
+    /// Milliseconds by which the clock of its sender is ahead.
+    pub ahead_ms: u64,
     pub duration_ms: u64,
     pub trace_state: &'static str,
 }
@@ -183,6 +185,7 @@ pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
         note: "plain",
         has_event: false,
         before_ms: 0,
+        ahead_ms: 0,
         duration_ms: 5,
         trace_state: "",
     }
@@ -202,7 +205,7 @@ impl TestNode {
         let now = self.clock.now();
         let start = |sent: &Sent| {
             let start = now.minus(sent.before_ms * UnixNanos::PER_MILLI);
-            start.0 + u64::from(sent.id) * 1_000_000
+            start.0 + (sent.ahead_ms + u64::from(sent.id)) * UnixNanos::PER_MILLI
         };
         let resource_spans = spans.iter().map(|sent| {
             let route = text("http.route", "/items/{id}");

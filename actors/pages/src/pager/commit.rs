@@ -196,9 +196,14 @@ fn split_traces(
         let may_lack_earlier = has_earlier || (may_be_divided && has_unknown_archives);
         split.is_divided = (may_lack_earlier && split.others.is_empty())
             || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));
-        // This node may never get the earlier hour, and must then tell queries about the trace.
-        split.follows_other_hour = matches!(from, SpansFrom::Node { .. })
-            && own().any(|own| own.start < hour && rows_of(write, key) < own.span_count);
+        // This node may never get the earlier hour, and must then tell queries about the trace. If the clock of the sender
+        // is fast, only the number of spans shows that there is an earlier hour.
+        let follows = |own: &TraceSummary| {
+            let stored = split.others.iter().filter(|_| own.start >= hour);
+            let rows = stored.map(|other| other.rows);
+            rows.fold(rows_of(write, key), u32::saturating_add) < own.span_count
+        };
+        split.follows_other_hour = matches!(from, SpansFrom::Node { .. }) && own().any(follows);
         split.has_beginning = matches!(from, SpansFrom::Node { .. }) && !may_be_divided;
         let is_partial = split.is_divided || split.follows_other_hour;
         if !split.others.is_empty() || numbers.len() > 1 || is_partial {

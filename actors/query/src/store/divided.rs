@@ -1,4 +1,6 @@
 //! Names the traces that no holder can judge alone, because other nodes or moved hours have further spans of them.
+//!
+//! The start of a trace does not tell its first hour: the spans of a sender with a fast clock arrive before they start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,7 +11,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::SearchFilter;
 use spandrel_runtime::AssemblerMessage;
-use spandrel_storage::block::ContinuedTrace;
+use spandrel_storage::block::{ContinuedTrace, FragmentLocation};
 
 use super::Store;
 use super::traces::TraceKey;
@@ -241,14 +243,25 @@ impl Naming {
             let (key, start, last) = (suspect.key, suspect.start, suspect.last);
             let start_hour = Bucket::containing(start, self.store.port.bucket_nanos());
             let hours = fragments.iter().map(|fragment| fragment.bucket);
-            let first_hour = hours.chain(suspect.first).min();
-            if first_hour.is_none_or(|first| {
-                first > last || self.lacks_hour(key.0, first.min(start_hour), last)
-            }) {
+            let is_divided = match hours.chain(suspect.first).min() {
+                Some(first) if first <= last => self.lacks_hour(key.0, first.min(start_hour), last),
+                Some(_) if start_hour > last => self.lacks_spans(&fragments)?,
+                _ => true,
+            };
+            if is_divided {
                 self.add(key.1, start);
             }
         }
         Ok(())
+    }
+
+    /// Whether the summary of a trace counts more spans than its fragments on this node have.
+    fn lacks_spans(&self, fragments: &[FragmentLocation]) -> Result<bool, Gap> {
+        let summary = self.store.shared.storage.blocks.newest_summary(fragments);
+        let rows: u64 = fragments.iter().map(|one| u64::from(one.rows)).sum();
+        Ok(summary
+            .map_err(Gap::damaged)?
+            .is_none_or(|summary| u64::from(summary.span_count) > rows))
     }
 
     fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
@@ -287,9 +300,9 @@ impl Naming {
 
     fn add_stored(&mut self) -> Result<(), Fault> {
         // A block may have got spans since it was archived, also that of a moved hour.
-        let moved_end = self.moved.end.start(self.store.port.bucket_nanos());
+        let (store, moved_end) = (Arc::clone(&self.store), self.moved.end);
         let may_have_moved = |trace: &ContinuedTrace| {
-            moved_end.0 > 0 && (trace.is_divided || trace.start < moved_end)
+            moved_end.0 > 0 && (trace.is_divided || store.first_bucket(trace.start) < moved_end)
         };
         let is_wanted = |bucket, trace: &ContinuedTrace| {
             may_have_moved(trace) || self.is_among_nodes(bucket, trace)
@@ -305,7 +318,7 @@ impl Naming {
             } else if trace.is_divided && (is_among_nodes || may_start_earlier) {
                 self.add(trace.trace_id, start);
             } else if is_among_nodes {
-                let last = Bucket(bucket.0 - 1);
+                let last = Bucket(bucket.0.saturating_sub(1));
                 suspects.push(Suspect {
                     key,
                     start,
@@ -329,12 +342,8 @@ impl Naming {
             return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket);
         }
         // It has earlier spans here too, but another node may have had the shard in between.
-        trace.start < bucket.start(self.store.port.bucket_nanos())
-            && self.lacks(
-                trace.shard,
-                (trace.start, trace.start),
-                Bucket(bucket.0 - 1),
-            )
+        let last = Bucket(bucket.0.saturating_sub(1));
+        self.lacks(trace.shard, (trace.start, trace.start), last)
     }
 
     /// Adds the traces that archives of moved hours have too, or all if this node cannot tell.

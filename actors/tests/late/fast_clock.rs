@@ -1,0 +1,89 @@
+//! The first spans of a sender with a fast clock are stored in an hour that ends before the trace starts.
+
+use spandrel_model::ids::TenantId;
+use spandrel_model::search::SearchOrder;
+use spandrel_model::tenancy::Author;
+use spandrel_runtime::Clock;
+
+use super::found;
+use super::joined::{BOTH, CREDIT_BYTES, TRACES, grow, jobs, roots, single_copies, start_first};
+use crate::flows::value;
+use crate::support::cold::{finished, turn_on};
+use crate::support::members::{Cluster, stop_all};
+use crate::support::{HOUR, Sent, TestNode, pass};
+
+/// Stores the roots shortly before the end of an hour, and their jobs in the next hour, in which all spans start.
+async fn store_in_two_hours(cluster: &Cluster, nodes: &[TestNode]) {
+    let clock = &cluster.clock;
+    clock.jump(HOUR - HOUR / 30 - clock.now().0 % HOUR);
+    for (spans, seconds) in [(roots(true), 130), (jobs(true), 15)] {
+        let ahead = |span| Sent {
+            ahead_ms: 180_000,
+            ..span
+        };
+        let spans = Vec::from_iter(spans.into_iter().map(ahead));
+        nodes[0].send(&TenantId::default(), &spans).await;
+        pass(seconds).await;
+        for node in nodes {
+            node.flush().await;
+        }
+    }
+    clock.jump(HOUR);
+    pass(15).await;
+}
+
+async fn assert_judged_whole(nodes: &[TestNode]) {
+    const SINGLE: &str = "{} | count() = 1";
+    for node in nodes {
+        for (text, traces) in [(SINGLE, 0), (BOTH, TRACES.len())] {
+            for order in [SearchOrder::Newest, SearchOrder::Slowest] {
+                assert_eq!(found(node, text, order).await.len(), traces, "{text}");
+            }
+            let spans = value(node, &format!("{text} | count_over_time()")).await + 0.0;
+            assert_eq!(spans.to_string(), (2 * traces).to_string(), "{text}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trace_is_whole_after_its_shard_has_moved_without_the_first_hour() {
+    let cluster = single_copies();
+    let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await];
+    store_in_two_hours(&cluster, &nodes).await;
+
+    let [first] = nodes;
+    let (nodes, _) = grow(&cluster, first).await;
+
+    assert_judged_whole(&nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// Moves the first hour to the cold tier, and then all hours.
+async fn assert_whole_in_archives(cluster: &Cluster, nodes: &[TestNode]) {
+    store_in_two_hours(cluster, nodes).await;
+    let (node, author) = (&nodes[0].node, Author::default());
+    turn_on(node).await;
+    for older_than_seconds in [1_800, 0] {
+        let cold = node.cold();
+        cold.start_move(&author, older_than_seconds).await.unwrap();
+        assert_eq!(finished(node).await.error, None);
+        assert_judged_whole(nodes).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trace_is_whole_in_the_cold_tier_of_a_single_node() {
+    let cluster = single_copies();
+    let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await];
+    assert_whole_in_archives(&cluster, &nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trace_is_whole_in_the_cold_tier_of_three_nodes() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(20).await;
+    assert_whole_in_archives(&cluster, &nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
