@@ -1,9 +1,10 @@
 //! The first spans of a sender with a fast clock are stored in an hour that ends before the trace starts.
 
+use std::time::Duration;
+
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchOrder;
 use spandrel_model::tenancy::Author;
-use spandrel_runtime::Clock;
 
 use super::found;
 use super::joined::{BOTH, CREDIT_BYTES, TRACES, grow, jobs, roots, single_copies, start_first};
@@ -12,28 +13,32 @@ use crate::support::cold::{finished, turn_on};
 use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestNode, pass};
 
-/// Stores the roots shortly before the end of an hour, and their jobs in the next hour, in which all spans start.
-async fn store_in_two_hours(cluster: &Cluster, nodes: &[TestNode]) {
-    let clock = &cluster.clock;
-    clock.jump(HOUR - HOUR / 30 - clock.now().0 % HOUR);
-    for (spans, seconds) in [(roots(true), 130), (jobs(true), 15)] {
-        let ahead = |span| Sent {
-            ahead_ms: 180_000,
-            ..span
-        };
-        let spans = Vec::from_iter(spans.into_iter().map(ahead));
-        nodes[0].send(&TenantId::default(), &spans).await;
-        pass(seconds).await;
-        for node in nodes {
-            node.flush().await;
-        }
-    }
-    clock.jump(HOUR);
+const SINGLE: &str = "{} | count() = 1";
+
+/// Stores spans of a sender whose clock is an hour ahead.
+async fn store(nodes: &[TestNode], spans: Vec<Sent>) {
+    let ahead = |span| Sent {
+        ahead_ms: 3_600_000,
+        ..span
+    };
+    let spans = Vec::from_iter(spans.into_iter().map(ahead));
+    nodes[0].send(&TenantId::default(), &spans).await;
     pass(15).await;
+    for node in nodes {
+        node.flush().await;
+    }
+}
+
+/// Stores the roots in one hour, and their jobs in the next hour, in which the traces start.
+async fn store_in_two_hours(cluster: &Cluster, nodes: &[TestNode]) {
+    for spans in [roots(true), jobs(true)] {
+        store(nodes, spans).await;
+        cluster.clock.jump(HOUR);
+        pass(15).await;
+    }
 }
 
 async fn assert_judged_whole(nodes: &[TestNode]) {
-    const SINGLE: &str = "{} | count() = 1";
     for node in nodes {
         for (text, traces) in [(SINGLE, 0), (BOTH, TRACES.len())] {
             for order in [SearchOrder::Newest, SearchOrder::Slowest] {
@@ -55,6 +60,34 @@ async fn a_trace_is_whole_after_its_shard_has_moved_without_the_first_hour() {
     let (nodes, _) = grow(&cluster, first).await;
 
     assert_judged_whole(&nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// The first node has the roots and gets the two last hours back at once, but the jobs only later.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_gets_a_shard_back_is_not_trusted_with_its_outdated_part() {
+    let cluster = single_copies();
+    let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await];
+    store(&nodes, roots(true)).await;
+    let [first] = nodes;
+    let (nodes, _) = grow(&cluster, first).await;
+    store(&nodes, jobs(true)).await;
+    cluster.clock.jump(2 * HOUR);
+    pass(15).await;
+
+    let search = async {
+        for _ in 0..500 {
+            assert_eq!(found(&nodes[0], SINGLE, SearchOrder::Newest).await, []);
+            let spans = value(&nodes[0], &format!("{BOTH} | count_over_time()")).await;
+            assert_eq!(spans.to_string(), (2 * TRACES.len()).to_string());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let admin = nodes[1].node.admin();
+    let (left, ()) = tokio::join!(admin.leave_node(true), search);
+
+    left.unwrap();
+    assert_judged_whole(&nodes[..1]).await;
     stop_all(nodes.map(|one| one.node)).await;
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use spandrel_assembler::PartialTrace;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
-use spandrel_model::search::SearchFilter;
+use spandrel_model::search::{FoundTrace, SearchFilter};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::{ContinuedTrace, FragmentLocation};
 
@@ -70,6 +70,18 @@ impl Store {
             Purpose::Search | Purpose::Survey => Ok(LatestStarts::new()),
         };
         Ok(self.tolerate(named, &self.starts)?.unwrap_or_default())
+    }
+
+    /// Whether a result with spans in the hour `first` may have further spans elsewhere, in an hour before its start. The
+    /// coordinator trusts a node by its hours from the start of a trace on, and would take such a result for whole.
+    pub(crate) fn is_divided_before_start(&self, found: &FoundTrace, first: Bucket) -> bool {
+        let start = Bucket::containing(found.start, self.port.bucket_nanos());
+        let lacks_hour = || {
+            let (state, shard) = (self.port.cluster.borrow(), self.shard(found.trace_id));
+            let lacking = state.lacking_hours(self.shared.node, shard, first).next();
+            lacking.is_some_and(|hour| hour < start)
+        };
+        first < start && (first < self.port.cold_settings().moved_before() || lacks_hour())
     }
 
     /// Notes a gap if a sum would count a part of a trace that the coordinator has not judged. The cells of this node, or

@@ -74,10 +74,9 @@ impl Reading for SearchRound {
             store.await_confirmed().await?;
             let wanted = WantedDivided::of_traces(&self.request.filter, Purpose::Search);
             let (page, divided) = join(fill_page(store, self), store.divided(wanted)).await;
-            Ok(FoundPage {
-                divided: divided?,
-                ..page?
-            })
+            let (mut page, divided) = (page?, divided?);
+            page.divided.extend(divided);
+            Ok(page)
         })
     }
 }

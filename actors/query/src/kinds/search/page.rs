@@ -68,6 +68,7 @@ struct Page {
     bound: Option<Cursor>,
     verified: usize,
     details: DetailBudget,
+    divided: LatestStarts,
 }
 
 pub(crate) async fn fill_page(
@@ -90,6 +91,7 @@ pub(crate) async fn fill_page(
             bound: None,
             verified: 0,
             details: DetailBudget::new(&store.shared, round.detail_bytes),
+            divided: LatestStarts::new(),
         },
     );
     let filled = verify_in_order(&task, &request).await;
@@ -128,10 +130,11 @@ pub(crate) async fn fill_page(
         .into_iter()
         .take_while(|(place, _)| end.is_none_or(|end| *place <= end));
     let reached = end.map_or(Reached::End, |_| Reached::Until(last));
-    Ok(FoundPage::new(
-        traces.map(|(_, found)| found).collect(),
+    Ok(FoundPage {
+        traces: traces.map(|(_, found)| found).collect(),
         reached,
-    ))
+        divided: page.divided,
+    })
 }
 
 /// Returns true if no candidate is left.
@@ -201,5 +204,9 @@ impl Results for Page {
             }
         }
         self.pass(self.bound.map_or(candidate, |bound| bound.min(candidate)))
+    }
+
+    fn note_divided(&mut self, found: &FoundTrace) {
+        self.divided.insert(found.trace_id, found.start);
     }
 }

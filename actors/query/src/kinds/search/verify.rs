@@ -24,6 +24,8 @@ use crate::store::{
 pub(crate) trait Results: Send + 'static {
     /// Returns false if it needs no more.
     fn add(&mut self, candidate: Cursor, found: Option<FoundTrace>) -> bool;
+    /// Notes that the next result may lack spans, so that the coordinator must judge its trace.
+    fn note_divided(&mut self, _: &FoundTrace) {}
 }
 
 /// Returns false if the results needed no more before the last candidate.
@@ -181,11 +183,12 @@ impl Verification {
             (
                 one.candidate.key,
                 one.is_first_nomination(request),
+                one.located.first_block(),
                 one.check(request, &loaded),
             )
         }));
         let mut reader = WholeReader::new(&store.shared, request.query());
-        while let Some((place, is_first, pending)) = checked.pop_front() {
+        while let Some((place, is_first, first_hour, pending)) = checked.pop_front() {
             store.check_time()?;
             let found = pending.and_then(|pending| {
                 if !pending.needs_spans(request) {
@@ -212,6 +215,11 @@ impl Verification {
                 // A trace that has grown since may have been on an earlier page.
                 () => None,
             });
+            if let Some((found, first_hour)) = found.as_ref().zip(first_hour)
+                && store.is_divided_before_start(found, first_hour)
+            {
+                results.note_divided(found);
+            }
             if !results.add(place, found) && checked.len() + self.later.len() > 0 {
                 return Ok(false);
             }

@@ -56,6 +56,11 @@ impl Located {
     pub(crate) fn pages(&self) -> usize {
         self.fragments.len() + self.parts.len()
     }
+
+    /// The earliest hour whose block has spans of the trace.
+    pub(crate) fn first_block(&self) -> Option<Bucket> {
+        self.fragments.iter().map(|one| one.bucket).min()
+    }
 }
 
 /// The pieces that must be loaded before some traces can be read. Usually there are none.
