@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use spandrel_actors::Node;
+use spandrel_actors::membership::NodeStart;
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchOrder;
 use spandrel_model::tenancy::Author;
@@ -9,9 +11,9 @@ use spandrel_model::tenancy::Author;
 use super::found;
 use super::joined::{BOTH, CREDIT_BYTES, TRACES, grow, jobs, roots, single_copies, start_first};
 use crate::flows::value;
-use crate::support::cold::{finished, turn_on};
+use crate::support::cold::{finished, move_now, turn_on};
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{HOUR, Sent, TestNode, pass};
+use crate::support::{HOUR, Sent, TestNode, pass, span};
 
 const SINGLE: &str = "{} | count() = 1";
 
@@ -118,5 +120,40 @@ async fn a_trace_is_whole_in_the_cold_tier_of_three_nodes() {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     pass(20).await;
     assert_whole_in_archives(&cluster, &nodes).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// Each root has a page of its own, so the search reads the parts of the first hour by their durations.
+#[tokio::test(start_paused = true)]
+async fn the_slowest_archived_trace_is_ranked_with_the_spans_of_its_later_hour() {
+    let cluster = single_copies();
+    let mut outside = cluster.environment(1);
+    outside.page_sizes.page.spans = 1;
+    let node = Node::start(cluster.options(1, NodeStart::Found), outside).await;
+    let nodes = [cluster.test_node(node.unwrap())];
+    let roots = roots(true).into_iter().map(|root| Sent {
+        duration_ms: 100 * u64::from(root.trace),
+        note: "wanted",
+        ..root
+    });
+    // The value run of a small archive is not read.
+    let others = (20..30).map(|trace| span(trace, 1, 0));
+    let later = others.chain(jobs(true).into_iter().take(1));
+    for spans in [roots.collect(), later.collect()] {
+        store(&nodes, spans).await;
+        cluster.clock.jump(HOUR);
+        pass(15).await;
+    }
+    turn_on(&nodes[0].node).await;
+    move_now(&nodes[0].node).await;
+
+    let text = "{ span.shop.note = `wanted` }";
+    let slowest = found(&nodes[0], text, SearchOrder::Slowest).await;
+
+    let expected = TRACES.take(1).chain(TRACES.skip(1).rev());
+    assert_eq!(
+        Vec::from_iter(slowest.iter().map(|trace| trace.0)),
+        Vec::from_iter(expected)
+    );
     stop_all(nodes.map(|one| one.node)).await;
 }

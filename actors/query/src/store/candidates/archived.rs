@@ -25,6 +25,7 @@ use crate::limits::{
     SURVEY_CREDIT_BYTES,
 };
 use crate::paid::Paid;
+use crate::plan::first_bucket;
 use crate::store::Store;
 use crate::store::allowance::fitting;
 use crate::store::archives::ListedArchive;
@@ -40,6 +41,8 @@ pub(crate) struct ArchivedCandidates {
     pub(super) filter: Arc<PartFilter>,
     /// The buckets whose archives are not listed yet. The newest come first.
     unlisted: Range<Bucket>,
+    /// The latest start in each listed hour. A search for the slowest lists all hours before it opens an archive.
+    latest_starts: BTreeMap<Bucket, UnixNanos>,
     /// Archives by their latest start that matters.
     unopened: BTreeMap<(UnixNanos, u128), ListedArchive>,
     /// Parts by the highest rank that their traces can have.
@@ -68,6 +71,7 @@ impl ArchivedCandidates {
             store: Arc::clone(store),
             filter: Arc::new(PartFilter::new(store, request)),
             unlisted: store.archives()?.needed(),
+            latest_starts: BTreeMap::new(),
             unopened: BTreeMap::new(),
             unscanned: BTreeMap::new(),
             ready: BTreeMap::new(),
@@ -307,6 +311,9 @@ impl ArchivedCandidates {
             .max();
         for archive in listed {
             let (first, latest) = archive.entry.starts.clone().into_inner();
+            let of_hour = self.latest_starts.entry(archive.entry.id.bucket);
+            let of_hour = of_hour.or_default();
+            *of_hour = latest.max(*of_hour);
             let latest = latest.min(latest_moved.unwrap_or_default());
             if first <= latest
                 && Some(first) <= horizon
@@ -318,6 +325,15 @@ impl ArchivedCandidates {
             }
         }
         Ok(())
+    }
+
+    /// Traces that start before this time may have spans in an earlier hour than this one. That is the start of the hour,
+    /// unless a sender's clock was fast.
+    fn late_before(&self, hour: Bucket) -> UnixNanos {
+        let nanos = self.store.port.bucket_nanos();
+        let start = hour.start(nanos);
+        let earlier = self.latest_starts.range(first_bucket(start, nanos)..hour);
+        earlier.fold(start, |time, (_, latest)| time.max(latest.plus(1)))
     }
 
     /// Opens the newest archives.
@@ -338,12 +354,12 @@ impl ArchivedCandidates {
             .await?;
         for ((key, archive), opened) in taken.0.into_iter().zip(taken.1).zip(opened) {
             match opened {
-                Ok(opened) => self.unscanned.extend(
-                    filter
-                        .parts_of(&self.store, opened, (&archive.shards, key.0))
-                        .into_iter()
-                        .map(|one| (one.order(), one)),
-                ),
+                Ok(opened) => {
+                    let late_before = self.late_before(archive.entry.id.bucket);
+                    let parts = filter.parts_of(opened, (&archive.shards, key.0), late_before);
+                    self.unscanned
+                        .extend(parts.into_iter().map(|one| (one.order(), one)));
+                }
                 Err(gap) if gap.ends_query() => {
                     self.unopened.insert(key, archive);
                     self.stopped = Some(gap);

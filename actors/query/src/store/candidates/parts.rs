@@ -131,21 +131,21 @@ impl PartFilter {
             && (part.has_errors || !required.contains(&&Test::Status(StatusCode::Error)))
     }
 
-    /// The parts of an archive to scan, for its traces in these shards that start no later than `latest`.
+    /// The parts of an archive to scan, for its traces in these shards that start no later than `latest`. Traces that start
+    /// before `late_before` may have spans in an earlier hour.
     pub(crate) fn parts_of(
         &self,
-        store: &Store,
         (head, named): OpenArchive,
         (shards, latest): (&ShardSet, UnixNanos),
+        late_before: UnixNanos,
     ) -> Vec<Unscanned> {
         let (plan, order) = (&self.request.plan, self.request.order);
-        let hour = head.entry.id.bucket.start(store.port.bucket_nanos());
         let mut parts = Vec::new();
         for (at, part) in head.parts.iter().enumerate() {
             let (first, last) = part.starts().into_inner();
             // A part with late spans has the durations of traces that an earlier archive may know by outdated summaries.
-            let by_durations =
-                order == SearchOrder::Slowest && (named.len() > FEW_NAMED_PARTS || first < hour);
+            let by_durations = order == SearchOrder::Slowest
+                && (named.len() > FEW_NAMED_PARTS || first < late_before);
             let lead = match () {
                 () if first > latest || !self.admits(part) => continue,
                 () if self.lookup.is_empty() || by_durations => Lead::Summaries,
