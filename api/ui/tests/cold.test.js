@@ -8,8 +8,6 @@ import { setStage } from "./support/stage.js";
 
 const stage = setStage();
 const TRACE = "c01d".repeat(8);
-/** The page asks for the storage only every 15 seconds, and an answer may wait 5 seconds for the store. */
-const SEVERAL_ANSWERS = { timeout: 60_000 };
 
 test("the pages show the cold tier, the answers that come from it, and its failure", () =>
   stage.withPage(async (page) => {
@@ -31,7 +29,7 @@ test("the pages show the cold tier, the answers that come from it, and its failu
 
     await page.goto("/cluster");
     const summary = page.getByText(/hours move after 7 days.* in 1 archive with 1 span\./);
-    await summary.waitFor(SEVERAL_ANSWERS);
+    await summary.waitFor();
     await page.getByRole("columnheader", { name: "Disk lasts" }).waitFor();
     await page.goto(`/trace/${TRACE}`);
     await page.getByText("Read from the archives of the cold tier.").waitFor();
@@ -41,5 +39,5 @@ test("the pages show the cold tier, the answers that come from it, and its failu
     const store = join(node.directory, "data/cold/store");
     renameSync(store, `${store}.away`);
     await page.goto("/cluster");
-    await page.getByRole("heading", { name: "The cold tier fails." }).waitFor(SEVERAL_ANSWERS);
+    await page.getByRole("heading", { name: "The cold tier fails." }).waitFor();
   }));

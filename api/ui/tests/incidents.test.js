@@ -10,9 +10,6 @@ import { shell } from "./support/manual.js";
 import { openTrace, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 
-/** A debug build on a busy machine takes long to read a thousand traces. */
-const EXPLAINING_MS = 60_000;
-
 const stage = setStage({
   policy: "decision: {idle: 100ms}\npolicies: [{name: all, type: always_sample}]",
 });
@@ -29,7 +26,6 @@ function incident(name, title, use) {
     const { beganMs } = await replay(node, name, { tenant: name });
     await flush(node);
     await stage.withPage(async (page) => {
-      page.setDefaultTimeout(EXPLAINING_MS);
       await page.goto(`/?tenant=${name}`);
       await link(changes(page), "Details").waitFor();
       const [cause = ""] = await changes(page).locator(".cause").allTextContents();

@@ -68,7 +68,7 @@ try {
     before = traces;
     return traces > 0 && grown < traces / 100;
   };
-  await waitFor("the demo's first traces", isQuiet, 60_000);
+  await waitFor("the demo's first traces", isQuiet);
   await measure(browser, "search", program.url, "#list a");
   for (const { traceId, spans } of traces) {
     const name = `trace of ${spans.length} spans`;

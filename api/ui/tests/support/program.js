@@ -15,7 +15,6 @@ const ROOT = fileURLToPath(new URL("../../../../", import.meta.url));
 export const BINARY = resolve(ROOT, process.env.SPANDREL_BIN ?? "target/debug/spandrel");
 /** Below the ephemeral ports: an outgoing connection could take one of those before the program does. */
 const PORTS = [12_000, 32_000];
-const READY_MS = 30_000;
 /** Before it ends, the program makes all accepted spans durable. */
 const STOP_MS = 20_000;
 const LOG_LINES = 30;
@@ -86,7 +85,6 @@ export async function startProgram({ demo = false, policy, joins } = {}) {
     await waitFor(
       "the program to be ready",
       async () => hasEnded() || (await fetch(`${program.url}/ready`)).ok,
-      READY_MS,
     );
     if (hasEnded()) throw failure ?? new Error("the program ended");
   } catch (cause) {
