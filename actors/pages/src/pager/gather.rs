@@ -189,7 +189,7 @@ pub(super) fn gather(
     traces
 }
 
-/// The wanted records of each frame in their order, and the records that the journal lacks.
+/// The wanted records of each frame in their order, and the records that the journal should have but lacks.
 ///
 /// Inherited frames come first, but may have later records than the node's own frames. A trace is cut where its frames
 /// go back: otherwise a later record could fill each fragment before the first record is read, for ever.
@@ -212,6 +212,8 @@ fn locate(
     let mut last_frames = vec![FrameId::OLDEST; traces.len()];
     for same in wanted.chunk_by(|(record, _), (next, _)| record == next) {
         let ((shard, lsn), _) = same[0];
+        // Asked first, because an inheritance may end at any moment.
+        let has_history = shared.storage.checkpoints.gap(shard).is_none();
         match shared.storage.journal.locate(shard, lsn) {
             Ok(Some(frame)) => {
                 for &(_, index) in same {
@@ -222,7 +224,7 @@ fn locate(
                 }
                 frames.entry(frame).or_default().extend(same);
             }
-            Ok(None) => gone.extend([(shard, lsn)]),
+            Ok(None) => gone.extend(has_history.then_some((shard, lsn))),
             Err(error) => fail(traces, same, error.into()),
         }
     }
